@@ -6,6 +6,20 @@ Start with `Client`, which creates the other objects and shares its connections 
 An argument whose name ends in `_ms` takes milliseconds. If it is a duration, it also takes a
 timedelta. Failures in the cluster or the network raise a subclass of `ClientError`. An invalid
 argument raises TypeError or ValueError.
+
+The source is organized as follows:
+
+- `client` has `Client`. `records`, `errors` and `security` have the values that all parts share.
+- The packages `produce`, `consume`, `groups`, `transactions`, `tables`, `queues` and `schemas` implement
+  those features. `operate` has `Admin`.
+- `connections` reaches the cluster, through the interfaces in `transport`.
+- `reading`, `scan` and `splits` read fixed ranges of records. `arrow` converts them to Apache Arrow, and
+  `spark` with `micro_batches` passes them to Apache Spark.
+- `sync` is built from `blocking_wrappers`, `blocking_docs`, `shared_loop` and `handler_threads`.
+- `arguments` and `loop_guard` detect wrong use. `callbacks` and `tasks` contain the failures of the
+  application's functions and of background tasks. `signals` and `unclosed` handle a program's end.
+- `log`, `tracing` and `tracing_option` report what the client does. `compiled` and `extras` load optional
+  code.
 """
 
 from importlib import import_module

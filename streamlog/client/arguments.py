@@ -48,7 +48,10 @@ def as_ms(duration: Milliseconds | None) -> float | None:
 def check_range(
     name: str, value: Any, low: float, high: float, *, zero: bool = False, none: bool = False
 ) -> None:
-    """Raise unless the value is a number in the range. `zero` and `none` also allow 0 and None."""
+    """Raise TypeError or ValueError unless the argument called `name` is a number from `low` to `high`.
+
+    With `zero`, 0 is allowed too. With `none`, None is allowed too.
+    """
     if (none and value is None) or (zero and value == 0):
         return
     besides = "None and " * none + "0 and " * zero
@@ -61,7 +64,7 @@ def check_range(
 
 
 def checked_int(name: str, value: Any, low: int, high: int, *, zero: bool = False) -> int:
-    """Check the range as `check_range` does, refuse a fraction, and return an int."""
+    """Return an argument as an int. Raise unless it is a whole number that passes `check_range`."""
     check_range(name, value, low, high, zero=zero)
     if value != int(value):
         raise ValueError(f"{name} is {value}; give a whole number")
@@ -74,7 +77,7 @@ def checked_offset(value: object) -> int:
 
 
 def checked_count(name: str, value: Any) -> int:
-    """Validate a non-negative whole number whose exact range the node checks."""
+    """Return an argument as an int, if it fits in an unsigned 32-bit field. The node may allow less."""
     return checked_int(name, value, 0, 2**32 - 1)
 
 
@@ -176,7 +179,10 @@ def is_utf8_encodable(value: str) -> bool:
 
 
 def topic_partition(pair: object) -> TopicPartition:
-    """Validate a (topic, number) pair. The valid case is cheap, as some callers ask per record."""
+    """Validate a (topic, number) pair, and return it as a `TopicPartition`.
+
+    A valid pair takes little time, because some callers check one for every record.
+    """
     if not isinstance(pair, _PAIR_TYPES) or len(pair) != 2:
         raise TypeError(f"a partition is {pair!r}; give a pair (topic, number)")
     topic, number = pair
@@ -229,7 +235,10 @@ def _is_collection_of_pairs(value: object) -> bool:
 
 
 def checked_time_ms(name: str, time: object) -> int:
-    """Return the Unix milliseconds of a time. Refuse a number that is plainly in another unit."""
+    """Convert a datetime or a number to Unix milliseconds.
+
+    Raises ValueError for a number whose size shows that it is in another unit, such as seconds.
+    """
     found = to_unix_ms(name, time)
     if not isinstance(time, datetime):
         check_is_milliseconds(name, found)
@@ -237,7 +246,10 @@ def checked_time_ms(name: str, time: object) -> int:
 
 
 def checked_expiry_ms(name: str, time: object) -> int:
-    """Return the Unix milliseconds of an expiry. Also refuse a number that is a duration."""
+    """Convert an expiry time to Unix milliseconds, as `checked_time_ms` does.
+
+    Also raises ValueError for a number so small that it was probably meant as a duration.
+    """
     found = checked_time_ms(name, time)
     if found in _DURATIONS_MS and not isinstance(time, datetime):
         raise ValueError(

@@ -19,7 +19,10 @@ _CLASS_IMPORT: Final = re.compile(r"(?<=from streamlog\.client)(?= import \w+\n)
 
 
 def class_docstring(own: str | None, counterpart: str | None) -> str | None:
-    """Return a blocking class's own introduction, followed by its counterpart's sections."""
+    """Build the docstring of a blocking class from its `own` text and that of its asyncio class.
+
+    The asyncio class contributes everything from "Args:" on, with the example as blocking code.
+    """
     if own is None or counterpart is None:
         return own
     sections = counterpart[counterpart.rindex("\n", 0, counterpart.index("Args:")) :]
@@ -27,7 +30,7 @@ def class_docstring(own: str | None, counterpart: str | None) -> str | None:
 
 
 def documented_as(counterpart: Callable[..., object]) -> Callable[[FunctionT], FunctionT]:
-    """Return a decorator that gives a blocking method the docstring of its counterpart."""
+    """Return a decorator that gives a blocking method the docstring of the matching asyncio method."""
 
     def document(method: FunctionT) -> FunctionT:
         method.__doc__ = counterpart.__doc__ and _without_await(counterpart.__doc__)
@@ -37,7 +40,7 @@ def documented_as(counterpart: Callable[..., object]) -> Callable[[FunctionT], F
 
 
 def wrapper_of(counterpart: Callable[..., object]) -> Callable[[FunctionT], FunctionT]:
-    """Return a decorator that gives a blocking method its counterpart's name and docstring."""
+    """Return a decorator that copies an asyncio method's name and docstring to its blocking wrapper."""
 
     def describe(method: FunctionT) -> FunctionT:
         update_wrapper(method, counterpart)

@@ -57,9 +57,10 @@ def log_failure(callback: Callable[..., object], **fields: object) -> None:
 
 
 def as_application_error(error: BaseException) -> Exception | None:
-    """Return the error if it is a failure of the application's awaited function.
+    """Decide whether an exception from an application's callback or handler counts as its failure.
 
-    Return None if it means that the awaiting task or the program must end.
+    If so, return an Exception to report. Return None if the exception must propagate, because the
+    current task is being cancelled or the program is exiting.
     """
     if isinstance(error, Exception):
         return error
@@ -72,6 +73,6 @@ def as_application_error(error: BaseException) -> Exception | None:
 
 
 def name_of(callback: Callable[..., object]) -> str:
-    """Return a function's name for messages. A partial is named after its function."""
+    """Return a function's name for logs and errors, looking through a `functools.partial`."""
     function = getattr(callback, "func", callback)
     return getattr(function, "__qualname__", type(function).__name__)

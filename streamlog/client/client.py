@@ -235,7 +235,11 @@ class Client(ScheduleOperations):
         return queue
 
     def _share_sender_with(self, queue: Queue, options: dict[str, Any]) -> None:
-        """Let a `queue` send through this client, unless its `options` change how it connects."""
+        """Make a new queue share this client's `QueueMessageSender`.
+
+        A queue keeps its own sender if its `options` override the client's connection or tracing
+        settings.
+        """
         if not options.keys() & {*self.settings, "tracing"}:
             queue._sender = self._jobs  # noqa: SLF001 - this is a part of the client
 
@@ -439,7 +443,7 @@ class Client(ScheduleOperations):
         return SchemaDeserializer(self._schemas, self._check_may_fetch_schemas, into)
 
     def _check_may_fetch_schemas(self) -> None:
-        """Raise unless the caller may fetch schemas through this client's connections."""
+        """Raise if this client is closed, or if its deserializers belong to another event loop."""
         if self._closed:
             raise closed_error("client")
         self._schema_loop_guard.check()

@@ -21,7 +21,10 @@ have that timestamp.
 
 
 class Codec(Protocol):
-    """The functions of the compiled module."""
+    """The interface of the optional C extension that encodes and decodes records.
+
+    A function declines an input that it does not handle, and the caller then does the work in Python.
+    """
 
     def decode_records(
         self,
@@ -32,15 +35,21 @@ class Codec(Protocol):
         partition: int,
         /,
     ) -> list[ConsumerRecord] | None:
-        """Return the records of a RecordSet, or None to decline."""
+        """Decode a serialized RecordSet into records, or return None to leave the work to Python."""
 
     def decode_columns(self, serialized: bytes, base: DeltaBase, /) -> tuple[Any, ...] | None:
-        """Return the fields of a RecordSet's `Columns` as plain tuples, or None to decline."""
+        """Decode a serialized RecordSet into the fields of `Columns`, as plain tuples.
+
+        Return None to leave the work to Python.
+        """
 
     def append_record(
         self, batch: object, key: object, value: object, timestamp_ms: object, headers: object, /
     ) -> bool:
-        """Add a record to an open `Batch` within its reserved memory. Return False to decline."""
+        """Encode a record into a producer's open batch, if it fits in the memory reserved for the batch.
+
+        Return False, with nothing added, to leave the work to Python.
+        """
 
     def append_records(
         self,
@@ -53,10 +62,10 @@ class Codec(Protocol):
         now_ms: int,
         /,
     ) -> int:
-        """Add `records[start:stop]` to open batches, and return the first index not added.
+        """Encode `records[start:stop]` into a producer's open batches. Return the first index not added.
 
-        Records without a key go to the `PartitionQueue` in `sticky`. Others go to one of `queues`,
-        by the hash of the key. `now_ms` is the default timestamp in overdue batches.
+        Records without a key go to the `PartitionQueue` in `sticky`. Others go to one of `queues`, by the
+        hash of the key. `now_ms` is the default timestamp in batches that are overdue for sending.
         """
 
     # Nodes use these. They mirror `streamlog.model.kafka_records`, and return None to decline.
@@ -68,15 +77,15 @@ class Codec(Protocol):
     ) -> tuple[bytes, int, int, int] | None: ...
 
     def native_to_kafka(self, serialized: bytes, count: int = 0, span: int = 0, /) -> bytes | None:
-        """Convert a serialized RecordSet to Kafka's record format, or return None to decline.
+        """Convert a serialized RecordSet to Kafka's format, or return None to leave that to Python.
 
-        `count` and `span` are from the batch's header, and say whether the batch is sparse.
+        `count` and `span` are from the batch's header, and say whether the batch has gaps in its offsets.
         """
 
     def first_without_key(self, plain: bytes, is_kafka: bool, /) -> int | None:
-        """Return the index of the first record without a key, or None to decline.
+        """Return the index of the first record without a key, or None to leave the search to Python.
 
-        It mirrors the function of this name in `streamlog.partitions.keys`.
+        The Python version is the function of this name in `streamlog.partitions.keys`.
         """
 
 

@@ -190,7 +190,7 @@ class OffsetOutOfRange(ClientError):
 
 
 class DataCorrupt(ClientError):
-    """Records repeatedly failed their checksum or could not be parsed, in transit or on disk."""
+    """Records are damaged on disk or in transit: they keep failing their checksum, or are malformed."""
 
 
 class NotReady(ClientError):
@@ -438,7 +438,7 @@ _ERROR_CLASS_BY_REASON: Mapping[str, type[ClientError]] = {
 
 
 def from_wire(error: Error) -> ClientError:
-    """Convert the error of one request in a stream to an exception."""
+    """Convert a protobuf `Error` from a node's response to the matching subclass of ClientError."""
     return _ERROR_CLASS_BY_REASON.get(error.reason, ClientError)(
         error.message,
         reason=error.reason,
@@ -451,9 +451,10 @@ def from_wire(error: Error) -> ClientError:
 
 
 def from_transport(error: TransportError, address: str) -> ClientError:
-    """Convert a failed call to an exception, using its status details or else its code.
+    """Convert a failed gRPC call to a ClientError, by its status details or else by its status code.
 
-    A call without details may have taken effect, because the code alone does not say.
+    Without details, a call that was sent counts as `indefinite`, because the code does not say whether
+    it took effect.
     """
     details = status_details.decode(error.details)
     sent = not isinstance(error, NotSent)
@@ -490,9 +491,10 @@ def local_error(
 
 
 def as_client_error(error: Exception) -> ClientError:
-    """Convert any exception to a ClientError, which is what a delivery callback receives.
+    """Return a ClientError unchanged, and wrap any other exception in RecordRejected.
 
-    The exception cannot be raised instead, because the call that sent the record has returned.
+    This is for a record that fails after `send` has returned. Its error cannot be raised any more, and
+    goes to the delivery callback, which expects a ClientError.
     """
     if isinstance(error, ClientError):
         return error
@@ -505,7 +507,7 @@ def as_client_error(error: Exception) -> ClientError:
 
 
 def client_defect_error(what: str, error: BaseException) -> ClientDefect:
-    """Return the error for all waiting calls when a task of the client dies."""
+    """Build the ClientDefect that waiting calls raise after `error` has ended a background task."""
     message = f"the {what} failed: {type(error).__name__}: {error}; close it and make another"
     failure = ClientDefect(message, code=INTERNAL, indefinite=True)
     failure.__cause__ = error
@@ -513,7 +515,7 @@ def client_defect_error(what: str, error: BaseException) -> ClientDefect:
 
 
 def copy_error(error: ClientError, *, indefinite: bool | None = None) -> ClientError:
-    """Copy an error for one more recipient, because a handler may modify the exception."""
+    """Copy an error that goes to several callers or callbacks, because each of them may modify it."""
     copied = copy.copy(error)
     if indefinite is not None:
         copied.indefinite = indefinite
@@ -527,7 +529,10 @@ def is_access_error(error: ClientError) -> bool:
 
 
 def with_topic_name(error: ClientError, topic: str) -> ClientError:
-    """Add the topic's name to a denial. A leader that is asked by topic id omits the name."""
+    """Add the topic's name to a PermissionDenied that lacks it. Return any other error unchanged.
+
+    A leader leaves the name out if the request named the topic by its id.
+    """
     if not isinstance(error, PermissionDenied) or error.metadata.get("name"):
         return error
     message = f"{error.message} ({topic!r})"

@@ -29,7 +29,10 @@ ResultT = TypeVar("ResultT")
 
 
 def check_handler(handler: object) -> None:
-    """Raise TypeError unless calling the handler runs its code or returns something to await."""
+    """Raise TypeError if the handler is not callable, or is a generator function.
+
+    Calling a generator function would not run its code.
+    """
     if not callable(handler):
         raise TypeError(f"handler is {handler!r}; give a function")
     for function in (handler, type(handler).__call__):
@@ -72,10 +75,10 @@ class HandlerCall:
         return self._ended.is_set()
 
     async def result(self, time_limit_s: float | None = None) -> Any:
-        """Return what the function returns, or raise what it raises.
+        """Wait for the function's thread, and return its result or raise its exception.
 
-        After the time limit the function is interrupted, and this raises TimeLimitExceeded even if
-        it does not end. Cancelling this wait does not affect the function.
+        After `time_limit_s`, the function is interrupted. If it still does not end, this method raises
+        TimeLimitExceeded anyway. Cancelling this wait does not affect the function.
         """
         if not await self._ends_within(time_limit_s):
             self._interrupt()
@@ -92,7 +95,7 @@ class HandlerCall:
         return self.has_ended
 
     def _interrupt(self) -> None:
-        """Raise TimeLimitExceeded in the thread as soon as it runs Python code."""
+        """Make the handler's thread raise TimeLimitExceeded as soon as it next runs Python code."""
         with self._lock:
             if self._thread_id:
                 self.was_interrupted = True
@@ -122,7 +125,10 @@ class HandlerCall:
 
 
 class HandlerThreads:
-    """A pool of daemon threads that start on demand. The worker limits the concurrent calls."""
+    """A pool of daemon threads for the handlers of a blocking worker. Threads start on demand.
+
+    The pool has no size limit, because the worker limits its concurrent calls.
+    """
 
     def __init__(self, name: str) -> None:
         self._name = name

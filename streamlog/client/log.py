@@ -15,7 +15,7 @@ _STANDARD_ATTRIBUTES: Final = frozenset(vars(logging.makeLogRecord({}))) | {"mes
 
 
 class _FormatterWithValues(logging.Formatter):
-    """Adds the values of an event, which Python's own format leaves out."""
+    """A log formatter that appends a record's `extra` fields, which Python's default format omits."""
 
     def formatMessage(self, record: logging.LogRecord) -> str:  # noqa: N802 - logging's name
         """Return the usual line, followed by `name=value` for each value."""
@@ -28,7 +28,10 @@ class _FormatterWithValues(logging.Formatter):
 
 
 class _LastResortHandler(logging.Handler):
-    """Takes the place of `logging.lastResort`, and is silent if there is any other handler."""
+    """Prints the client's warnings with their fields if the program has configured no log handler.
+
+    It takes the place of `logging.lastResort`, which would print only the event's name.
+    """
 
     def emit(self, record: logging.LogRecord) -> None:
         is_alone = LOG.handlers == [self] and not (

@@ -19,9 +19,10 @@ NOT_BOUND: Final = 0
 
 
 class LoopGuard:
-    """Binds a client object to the process, thread and event loop of its first use in a loop.
+    """Detects the use of a client object from the wrong process, thread or event loop.
 
-    Invariant: in a forked child, `thread` matches no thread.
+    The object belongs to the event loop that first uses it. Invariant: in a forked child, `thread`
+    matches no thread.
     """
 
     __slots__ = ("__weakref__", "_loop", "_pid", "_what", "thread")
@@ -36,7 +37,10 @@ class LoopGuard:
         _ALL_GUARDS.add(self)
 
     def check(self) -> None:
-        """Bind on first use, and raise WrongUse in another process, thread or event loop."""
+        """Raise WrongUse if the caller is in another process, thread or event loop than the owner.
+
+        The first call makes the current thread and event loop the owner.
+        """
         if os.getpid() != self._pid:
             raise self._forked_error()
         try:

@@ -16,10 +16,11 @@ from streamlog.client.splits import Split
 
 
 def next_position(position: Sequence[Split], logs: Sequence[Split], limit: int) -> list[Split]:
-    """Return the next position, at most `limit` offsets further in total.
+    """Return how far each partition will have been read after the next micro-batch.
 
-    The offsets are shared evenly among the partitions that have unread ones. `logs` holds the
-    readable ranges. A new partition is read from its start.
+    `position` says how far each has been read so far, and `logs` has the offset ranges that exist. The
+    micro-batch gets at most `limit` offsets, shared evenly among the partitions that have unread ones.
+    A new partition is read from its start.
     """
     known = _by_partition(position)
     behind = []
@@ -36,7 +37,7 @@ def next_position(position: Sequence[Split], logs: Sequence[Split], limit: int) 
 
 
 def splits_between(start: Sequence[Split], end: Sequence[Split]) -> list[Split]:
-    """Return the splits to read between one position and a later one."""
+    """Return the offset ranges that a micro-batch reads to get from position `start` to `end`."""
     known = _by_partition(start)
     return [
         replace(split, start=known[key].end) if key in known else split
@@ -45,7 +46,10 @@ def splits_between(start: Sequence[Split], end: Sequence[Split]) -> list[Split]:
 
 
 def describe_data_loss(position: Sequence[Split], logs: Sequence[Split]) -> list[str]:
-    """Describe each gap that keeps the stream from continuing at its position."""
+    """Return a sentence for each partition that a streaming read cannot resume where it stopped.
+
+    `position` says how far each partition has been read, and `logs` has the offset ranges that exist.
+    """
     known = _by_partition(position)
     there = _by_partition(logs)
     topics = {(read.cluster_id, read.topic_id) for read in known.values()}

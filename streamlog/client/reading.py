@@ -70,7 +70,10 @@ class ReadingProgress:
 
 @dataclass(frozen=True, slots=True)
 class ReadSelection:
-    """The topics, partitions and bounds of a reading. Raises TypeError or ValueError."""
+    """What `Client.read` was asked to read: topics, partitions, start and end.
+
+    The constructor raises TypeError or ValueError.
+    """
 
     topics: tuple[str, ...]
     pattern: str = ""
@@ -421,7 +424,10 @@ class Reading:
         first: dict[TopicPartition, int],
         last: dict[TopicPartition, int],
     ) -> dict[TopicPartition, int]:
-        """Resolve a bound to an offset in each partition, clamped to the existing records."""
+        """Convert the reading's `start` or `end` to an offset in each partition.
+
+        The offsets stay between the partitions' `first` and `last` offsets.
+        """
         if place == "earliest":
             return first
         if place in ("latest", "now"):

@@ -31,7 +31,7 @@ class OffsetRange(NamedTuple):
 
 
 class BatchSlice(NamedTuple):
-    """A stored data batch, and the range of its offsets that is wanted."""
+    """An undecoded record batch, with the range of offsets that a reader wants from it."""
 
     topic: str
     batch: RecordBatch
@@ -40,7 +40,10 @@ class BatchSlice(NamedTuple):
 
 
 class Scan:
-    """One pass over offset ranges. Iterate once, over either `records` or `slices`."""
+    """Reads fixed offset ranges of partitions once, with a consumer.
+
+    Iterate over either `records` for decoded records, or `slices` for undecoded batches.
+    """
 
     def __init__(self, consumer: Consumer, ranges: Sequence[OffsetRange]) -> None:
         self._consumer = consumer
@@ -54,9 +57,9 @@ class Scan:
         self.offsets_passed = 0
 
     async def records(self) -> AsyncGenerator[ConsumerBatch, None]:
-        """Yield the records in batches. Like a consumer, this waits for a cluster that is down.
+        """Yield the records of the offset ranges in batches. Raises ClientError.
 
-        Raises ClientError.
+        While the cluster is down, this keeps waiting, as a consumer does.
         """
         await self._assign_and_seek()
         while self._remaining_ranges:
@@ -72,7 +75,7 @@ class Scan:
                 await self._advance_all()
 
     async def slices(self) -> AsyncGenerator[BatchSlice, None]:
-        """Yield the stored batches.
+        """Yield the undecoded batches that cover the offset ranges.
 
         Raises ClientError, also if leaders do not answer within the policy's total timeout.
         """
@@ -98,7 +101,11 @@ class Scan:
             await self._advance(pair, stored.end_offset)
 
     def _is_intact(self, pair: TopicPartition, stored: StoredBatch) -> bool:
-        """Verify the checksum before later batches are taken, so that it can be fetched again."""
+        """Return whether a batch's checksum is correct. If not, the caller fetches the batch again.
+
+        The check must come before later batches are read. Raises DataCorrupt after repeated failures,
+        or if a retry cannot help.
+        """
         retries = self._retries.pop(pair, 0)
         try:
             checked_payload(stored.batch, stored.topic)
@@ -115,7 +122,10 @@ class Scan:
             await self._consumer.seek(pair, ranges[0][0])
 
     async def _advance_all(self) -> None:
-        """Update all ranges, because gaps and retention advance without records."""
+        """Shorten every partition's remaining range to the consumer's position, after an empty poll.
+
+        A position can move without any records, past an offset gap or records that retention deleted.
+        """
         for pair in list(self._remaining_ranges):
             await self._advance(pair, await self._consumer.position(pair))
         await self._transaction_watch.note_unfinished(self._remaining_ranges)

@@ -136,7 +136,10 @@ class Security:
 
 
 def security_arguments(texts: Mapping[str, str]) -> dict[str, Any]:
-    """Pick the keyword arguments of `Security` from settings given as text. Raises ValueError."""
+    """Convert text settings, as from environment variables, to keyword arguments of `Security`.
+
+    Other settings are ignored. Raises ValueError.
+    """
     arguments: dict[str, Any] = {key: texts[key] for key in NON_SECRET_SETTINGS if key in texts}
     if "tls" in arguments:
         if arguments["tls"].lower() not in _BOOLEAN_WORDS:

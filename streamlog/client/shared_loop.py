@@ -48,7 +48,7 @@ CloseFunction = Callable[[], Coroutine[Any, Any, None]]
 
 
 class SharedLoop:
-    """Runs the event loop for as long as any blocking client is open."""
+    """The event loop and thread that all blocking clients share. They run while any client is open."""
 
     def __init__(self) -> None:
         self.reset()
@@ -63,7 +63,10 @@ class SharedLoop:
         self._has_exit_handler = False
 
     def acquire(self, calls: LoopCalls) -> asyncio.AbstractEventLoop:
-        """Register a client and return the loop. Raises WrongUse if threads are monkey-patched."""
+        """Register a blocking client, and return the shared event loop, starting it if necessary.
+
+        Raises WrongUse if gevent or eventlet has replaced threads.
+        """
         refuse_greenlets()
         with self._lock:
             if self._loop is None:
@@ -86,10 +89,10 @@ class SharedLoop:
             self._stop_loop_if_unused()
 
     def _stop_loop_if_unused(self) -> None:
-        """End the loop if no client needs it.
+        """Stop the shared event loop and its thread if no blocking client is open.
 
-        A garbage-collected client closes in the loop's own thread, which cannot join itself. The
-        next client to close then ends the loop.
+        Do nothing if called in that thread, as when a garbage-collected client closes, because a thread
+        cannot join itself. The next client to close then stops the loop.
         """
         loop = self._loop
         thread = self._thread
@@ -124,7 +127,7 @@ class SharedLoop:
 
 
 class LoopCalls:
-    """Runs the calls of one blocking object on the shared event loop."""
+    """One blocking client object's handle on the shared event loop, which runs its calls there."""
 
     def __init__(self, what: str) -> None:
         self._what = what
@@ -141,7 +144,7 @@ class LoopCalls:
         self.is_closed = False
 
     def register_finalizer(self, owner: object, end: CloseFunction) -> None:
-        """Register `end` to run if the unclosed owner is collected or the program exits.
+        """Arrange for `end` to close `owner` if it is garbage-collected or the program exits unclosed.
 
         `end` must not refer to the owner, or the owner would never be collected.
         """
@@ -178,7 +181,11 @@ class LoopCalls:
             )
 
     def check(self) -> None:
-        """Raise WrongUse, ClientClosed or a callback's pending exit if the object cannot be used."""
+        """Raise if the blocking object cannot be used now.
+
+        That is WrongUse in a forked process or inside an event loop, and ClientClosed after `close`. A
+        SystemExit or KeyboardInterrupt that one of its callbacks has raised is also raised here.
+        """
         self.check_process()
         self._raise_pending_exit()
         if self.is_closed:
@@ -193,7 +200,7 @@ class LoopCalls:
         )
 
     def run(self, work: Coroutine[Any, Any, ResultT]) -> ResultT:
-        """Run a coroutine on the loop and return its result. An interrupt cancels it."""
+        """Run a coroutine on the shared event loop, and block for its result. Ctrl-C cancels it."""
         try:
             self.check()
         except BaseException:
@@ -261,7 +268,10 @@ class LoopCalls:
             raise error
 
     def _schedule_with_exit_routing(self, schedule: Callable[[], ResultT]) -> ResultT:
-        """Schedule work in a context that routes exits from its callbacks to this object."""
+        """Call `schedule` so that a `sys.exit` in a callback of the scheduled work reaches this object.
+
+        `forward_exit` then raises it in the application's thread.
+        """
         token = ON_EXIT.set(self.forward_exit)
         try:
             return schedule()
@@ -292,7 +302,7 @@ class LoopCalls:
         self._schedule_with_exit_routing(partial(self._loop.call_soon_threadsafe, callback))
 
     def stop_soon(self, stop: Callable[[], None]) -> None:
-        """Stop a worker from any thread. Nothing is left to stop once the loop has ended."""
+        """Schedule `stop` on the shared event loop from any thread. Do nothing if the loop has ended."""
         with suppress(RuntimeError):
             self.call_soon(stop)
 
@@ -322,10 +332,10 @@ async def _exception_of(work: Awaitable[None]) -> BaseException | None:
 
 
 def _run_loop(loop: asyncio.AbstractEventLoop) -> None:
-    """Run the loop until it is stopped.
+    """Run the shared event loop until it is stopped, even if a task raises SystemExit.
 
     An unexpected `sys.exit`, for example in a serializer, is raised by the affected call. The loop
-    continues for the others.
+    continues for the other calls.
     """
     while True:
         try:
@@ -336,7 +346,10 @@ def _run_loop(loop: asyncio.AbstractEventLoop) -> None:
 
 
 async def _finish_remaining_tasks() -> None:
-    """Wait for gRPC's own tasks, which outlive its calls, so that they do not wake a later loop."""
+    """Before the shared event loop stops, wait briefly for its remaining tasks, and cancel the rest.
+
+    gRPC's own tasks outlive its calls, and would otherwise wake a later event loop.
+    """
     tasks = asyncio.all_tasks() - {asyncio.current_task()}
     if tasks:
         _, late = await asyncio.wait(tasks, timeout=END_TIMEOUT_S)

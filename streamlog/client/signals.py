@@ -46,7 +46,7 @@ def _install_if_default(number: int, handler: Handler) -> bool:
 
 
 def _restore_handlers() -> None:
-    """Restore the previous handlers, except where the application has set one since."""
+    """Restore the signal handlers that this module replaced, unless the application has set others."""
     while _REPLACED_HANDLERS:
         number, (ours, previous) = _REPLACED_HANDLERS.popitem()
         if signal.getsignal(number) == ours:
@@ -73,7 +73,10 @@ def exit_on_sigterm() -> Iterator[None]:
 
 
 class _LoopWorkers:
-    """The workers of the main thread's event loop. A signal takes effect after all have ended."""
+    """Stops the workers on the main thread's event loop when Ctrl-C or SIGTERM arrives.
+
+    The signal's usual effect is delayed until all workers have ended.
+    """
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
@@ -110,7 +113,10 @@ class _LoopWorkers:
             self._loop.call_soon_threadsafe(stop)
 
     async def pass_signal_on(self) -> None:
-        """Wait for all workers to end, and then act on the signal. Only the first caller acts."""
+        """Wait for all workers to end, and then let the delayed Ctrl-C or SIGTERM end the program.
+
+        If several workers call this, only the first delivers the signal.
+        """
         await self._all_ended.wait()
         number = self.received_signal
         self.received_signal = None
@@ -134,7 +140,10 @@ def _terminate() -> None:
 
 
 def _is_main_task(task: asyncio.Task[Any]) -> bool:
-    """Return whether the event loop runs until this task is done. Only the task's callbacks show that."""
+    """Return whether this is the task that `asyncio.run` or `run_until_complete` waits for.
+
+    asyncio has no API for that, so this inspects the task's done callbacks.
+    """
     return any(
         getattr(callback, "__module__", "") in ("asyncio.base_events", "uvloop.loop")
         for callback, _ in getattr(task, "_callbacks", None) or ()

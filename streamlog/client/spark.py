@@ -155,7 +155,10 @@ class StreamlogDataSource(DataSource):
 
 
 class _Options:
-    """Parses the options, and finds the columns. Raises ValueError for a bad option."""
+    """The parsed options of the Spark data source, with the columns that follow from them.
+
+    The constructor raises ValueError for a bad option.
+    """
 
     def __init__(self, options: Mapping[str, str], *own_options: str) -> None:
         allowed = (*_OPTIONS, *own_options, *_SECURITY_OPTIONS)
@@ -193,7 +196,7 @@ class _Options:
         ).splits()
 
     def infer_value_schema(self) -> pa.Schema:
-        """Read the existing values, and return their fields with types that Spark has."""
+        """Read the topics' existing values, and return an Arrow schema of their fields for Spark."""
         with self._connect() as client:
             splits = self._splits(client, self._range.start)
             if self._range.start == "now":
@@ -213,7 +216,10 @@ class _Options:
 
 
 class _Reader(_Options):
-    """Reads a split inside a task. Raises ValueError for a bad option, or for other columns."""
+    """The base class of the batch and stream readers. It reads one offset range in each Spark task.
+
+    The constructor raises ValueError for a bad option, or if the query's columns are not the source's.
+    """
 
     def __init__(
         self, options: Mapping[str, str], schema: StructType, values: Values, own_option: str
@@ -262,7 +268,7 @@ class _StreamReader(_Reader, DataSourceStreamReader, SupportsTriggerAvailableNow
 
     @cached_property
     def _client(self) -> Client:
-        """The driver's client. It is kept open because the driver polls many times per second."""
+        """The client in Spark's driver. It stays open, because the driver polls many times per second."""
         return self._connect()
 
     def initialOffset(self) -> Offset:
@@ -308,7 +314,10 @@ def _splits_from_offset(offset: Offset) -> list[Split]:
 
 
 def _spark_type(kind: pa.DataType) -> pa.DataType:
-    """Replace the types that Spark lacks: unsigned integers, times of day and nanoseconds."""
+    """Return an Arrow type that Spark supports in place of `kind`.
+
+    Spark lacks unsigned integers, times of day and nanosecond timestamps.
+    """
     if pa.types.is_timestamp(kind):
         return pa.int64() if kind.unit == "ns" else pa.timestamp("us", kind.tz)
     if pa.types.is_time(kind):

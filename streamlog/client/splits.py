@@ -40,7 +40,7 @@ class Split:
 
 
 def divide_split(split: Split, max_records: int) -> list[Split]:
-    """Divide a split into splits of at most `max_records` offsets. An empty split is kept."""
+    """Cut an offset range into ranges of at most `max_records` offsets. An empty one is kept."""
     return [
         replace(split, start=start, end=min(start + max_records, split.end))
         for start in range(split.start, split.end, max_records)

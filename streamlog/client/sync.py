@@ -123,22 +123,31 @@ MadeT = TypeVar("MadeT", bound="_Blocking")
 def _with_constructor_of(
     aio: Callable[ParamsT, object],
 ) -> Callable[[Callable[..., None]], Callable[Concatenate[Any, ParamsT], None]]:
-    """Give a constructor the signature of its counterpart, for `help` and for type checkers."""
+    """Return a decorator that gives a blocking class's `__init__` the asyncio class's signature.
+
+    `help` and type checkers then show the real arguments.
+    """
     return wraps(aio.__init__)
 
 
 def _with_parameters_of(
     method: Callable[Concatenate[Any, ParamsT], object],
 ) -> Callable[[Callable[..., ResultT]], Callable[Concatenate[Any, ParamsT], ResultT]]:
-    """Give a method the arguments and docstring of its counterpart, but its own return type."""
+    """Return a decorator that copies an asyncio method's parameters and docstring to a blocking one.
+
+    The blocking method keeps its own return type.
+    """
     return lambda own: documented_as(method)(wraps(method)(own))
 
 
 class _Blocking:
-    """The base class of objects that run an asyncio counterpart on the shared event loop."""
+    """The base class of the blocking objects. Each wraps an asyncio object on the shared event loop."""
 
     def __init_subclass__(cls, aio: type | None = None) -> None:
-        """Complete the docstring from the counterpart `aio`. An application's subclass has none."""
+        """Extend the subclass's docstring with the arguments and example of the asyncio class `aio`.
+
+        An application's own subclass passes no `aio`, and is left alone.
+        """
         if aio is not None:
             cls.__doc__ = class_docstring(cls.__doc__, aio.__doc__)
 
@@ -194,7 +203,10 @@ class _Blocking:
                     self._worker.close()
 
     def _create_counterpart(self, make: Callable[[], ResultT]) -> ResultT:
-        """Create the counterpart on the event loop. An invalid argument leaves no thread behind."""
+        """Create the wrapped asyncio object by calling `make` on the shared event loop.
+
+        If that raises, release the loop, so that its thread does not keep running.
+        """
         try:
             return self._worker.call(make)
         except BaseException:
@@ -521,12 +533,18 @@ class Transaction(wrappers.TransactionWrappers):
             self._release_turn()
 
     def _release_turn(self) -> None:
-        """Let the next transaction start, also if Ctrl-C came before a call had reached the loop."""
+        """Let the producer's next transaction start, and abort this one unless its commit has begun.
+
+        This is needed even if Ctrl-C stopped `__enter__` or `__exit__` before it reached the event loop.
+        """
         self._worker.stop_soon(self._aio._release_turn)  # noqa: SLF001
 
     @contextmanager
     def _tracked_call(self) -> Iterator[None]:
-        """Prevent the commit if a call fails in the caller's thread, where the loop cannot see it."""
+        """Mark the transaction as failed if the enclosed block raises, so that it cannot commit.
+
+        The asyncio transaction cannot see an error in the caller's thread by itself.
+        """
         try:
             yield
         except BaseException as error:
@@ -785,9 +803,9 @@ class Table(_Blocking, wrappers.TableWrappers, Mapping[Any, Any], aio=aio_table.
 
     @property
     def _local_table(self) -> aio_table.Table:
-        """The asyncio table, for reads in the caller's thread.
+        """The wrapped asyncio table, which the caller's thread reads directly.
 
-        Raises WrongUse in a forked process, where its copy of the table would never change.
+        Raises WrongUse in a forked process, where the copy of the table would never change.
         """
         self._worker.check_process()
         return self._aio
@@ -1052,7 +1070,10 @@ async def _close_client(aio: aio_client.Client, made: Iterable[LoopCalls]) -> No
 
 
 def _loop_calls_and_counterpart(name: str, client: object) -> tuple[LoopCalls, Any]:
-    """Return the loop handle and the counterpart of a blocking object. Raises TypeError."""
+    """Return a blocking object's `LoopCalls` and the asyncio object that it wraps.
+
+    Raises TypeError if the argument called `name` is not from `streamlog.client.sync`.
+    """
     calls = getattr(client, "_worker", None)
     if not isinstance(calls, LoopCalls):
         raise TypeError(f"{name} is {client!r}; give a {name.title()} from streamlog.client.sync")

@@ -15,7 +15,7 @@ OnDefect = Callable[[BaseException], None]
 
 
 class Tasks:
-    """The background tasks of one object."""
+    """The background tasks of one client object. A task that crashes is reported to `on_defect`."""
 
     def __init__(self, on_defect: OnDefect) -> None:
         self._on_defect = on_defect
@@ -23,7 +23,7 @@ class Tasks:
         self._closed = False
 
     def start(self, coroutine: Coroutine[None, None, None]) -> None:
-        """Run a coroutine in the background. It must handle the errors that it expects."""
+        """Run a coroutine in the background. Any exception that escapes it counts as a bug."""
         task = asyncio.get_running_loop().create_task(coroutine)
         self._running[task] = None
         task.add_done_callback(self._on_task_done)

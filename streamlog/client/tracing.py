@@ -40,16 +40,16 @@ _TRACEPARENT: Final = re.compile("[0-9a-f]{2}-[0-9a-f]{32}-")
 
 
 class _TracedHeaders(list[tuple[str, bytes | None]]):
-    """The headers of a record whose span has been started."""
+    """A list of record headers whose type shows that tracing has already processed them."""
 
 
 class Tracing:
-    """Starts the spans of one client."""
+    """Creates the OpenTelemetry spans for the records that one client sends and processes."""
 
     def __init__(self, provider: object, client_id: str, address: str) -> None:
-        """Use this tracer provider, or the global one if it is True. Raises TypeError.
+        """Trace with `provider`, or with the global provider if it is True. Raises TypeError.
 
-        The spans name the cluster by `address`, which has the form "host:port".
+        `address` is the "host:port" that the spans report as the server.
         """
         if provider is not True and not isinstance(provider, trace.TracerProvider):
             raise TypeError(f"tracing is {provider!r}; give True, False or a TracerProvider")
@@ -110,10 +110,10 @@ class Tracing:
     def process_span(
         self, record: ConsumerRecord | Message[Any], group: str = "", *, nested: bool = False
     ) -> Iterator[None]:
-        """Continue a record's trace in a span that is the current one inside the block.
+        """Run the `with` block in a "process" span that continues the trace in a record's headers.
 
-        With `nested`, an active span becomes the parent, and the record's span is only linked.
-        Handlers do not use that, because a span around a worker would collect all of its records.
+        With `nested`, a span that is already active becomes the parent, and the record's trace is only
+        linked. Workers do not set it, because a span around a worker would collect all of its records.
         """
         attributes: dict[str, Any] = {_PARTITION: str(record.partition), _OFFSET: record.offset}
         if isinstance(record, Message):
@@ -155,7 +155,10 @@ class Tracing:
         failure_of: Callable[[Message[Any]], Awaitable[BaseException | None]],
         message: Message[Any],
     ) -> BaseException | None:
-        """Run a queue's handler in the message's span, and return what the handler raised."""
+        """Run a queue's handler inside a "process" span for the message, and return its exception.
+
+        `failure_of` runs the handler, and returns its exception or None.
+        """
         with self.process_span(message):
             if (error := await failure_of(message)) is not None:
                 self.fail_current_span(error)
@@ -163,7 +166,7 @@ class Tracing:
 
     @staticmethod
     def fail_current_span(error: BaseException) -> None:
-        """Record a handler's error that does not propagate out of its `process_span` block."""
+        """Mark the current span as failed, for a handler's exception that was caught inside the span."""
         _mark_span_failed(trace.get_current_span(), error)
 
     def _start_span(
@@ -190,7 +193,10 @@ class TracedSend:
         """The call's own headers, with the context."""
 
     def _with_context(self, headers: Headers | None) -> Headers:
-        """Return the headers with the context, unless they have one or lack the room."""
+        """Return a record's headers with this span's trace context added.
+
+        Nothing is added if they already carry a trace context, or if there would be too many headers.
+        """
         pairs = _TracedHeaders(() if headers is None else header_pairs(headers))
         own = _to_carrier(pairs) if pairs else {}
         has_context = not self._span_header_names.isdisjoint(own)
@@ -199,7 +205,7 @@ class TracedSend:
         return pairs
 
     def record(self, record: Sendable, *, lists: bool, common: Iterable[Any] = ()) -> Sendable:
-        """Return one record of a batch with the `common` headers, its own, and the context."""
+        """Return a record to send with the `common` headers and this span's trace context added."""
         value, key, timestamp_ms, headers = parts_of(record, lists=lists)
         own = () if headers is None else header_pairs(headers)
         return key, value, timestamp_ms, self._with_context([*common, *own])
@@ -207,13 +213,13 @@ class TracedSend:
     def records(
         self, records: Iterable[Sendable] | AsyncIterator[Sendable], *, lists: bool
     ) -> Iterator[Sendable] | AsyncIterator[Sendable]:
-        """Add the context to each record as it is taken."""
+        """Return a lazy iterator over the records, each with this span's trace context in its headers."""
         if isinstance(records, Iterable):
             return (self.record(each, lists=lists) for each in records)
         return (self.record(each, lists=lists) async for each in records)
 
     def counted(self, count: int) -> None:
-        """Set the number of records in the batch on the span."""
+        """Set the span's attribute for the number of records that the call sent."""
         self._span.set_attribute("messaging.batch.message_count", count)
 
     def stored(self, place: RecordMetadata) -> RecordMetadata:
@@ -223,9 +229,9 @@ class TracedSend:
 
 
 def _to_carrier(headers: Iterable[Any]) -> dict[str, str]:
-    """Return the headers as text, with their names in lower case.
+    """Convert record headers to a dict of text with lower-case names, for OpenTelemetry's propagator.
 
-    Of equal names the last counts, because Kafka's clients append.
+    If a name repeats, the last header wins, because Kafka's clients append new ones.
     """
     carrier = {}
     for header in headers:

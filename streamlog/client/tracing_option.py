@@ -21,7 +21,10 @@ def environment_with_tracing(
     security: Security | None,
     environment: Environment | None,
 ) -> Environment:
-    """Return a client's environment. With `tracing=None`, it keeps the tracing of its `Client`."""
+    """Build a client object's `Environment`, with tracing on or off as its `tracing` argument says.
+
+    With `tracing=None`, the object inherits the tracing of the `Client` that created it.
+    """
     environment = environment_of(client_id, security, environment)
     if tracing is None:
         return environment

@@ -31,7 +31,7 @@ class TransportError(Exception):
 
 
 class NotSent(TransportError):
-    """The call did not begin, so it had no effect."""
+    """A transport error from before the request was sent, so the call had no effect."""
 
 
 class TlsError(NotSent):
@@ -62,7 +62,10 @@ class TransportChannel(Protocol):
     """A connection to one address. It connects on first use, and again after a loss."""
 
     async def unary(self, method: str, request: bytes, timeout_ms: float) -> bytes:
-        """Call "/package.Service/Method". Raises TransportError."""
+        """Send one serialized request, and return the serialized response. Raises TransportError.
+
+        `method` has the form "/package.Service/Method".
+        """
         ...
 
     def stream(self, method: str) -> TransportStream:
@@ -75,7 +78,7 @@ class TransportChannel(Protocol):
 
 
 class AuthorizingChannel(TransportChannel, Protocol):
-    """A channel whose calls take `authorization` metadata, as a client with credentials needs."""
+    """A channel whose calls can carry an `authorization` header, which a client with a login needs."""
 
     async def unary(
         self, method: str, request: bytes, timeout_ms: float, *, authorization: str = ""
@@ -85,7 +88,7 @@ class AuthorizingChannel(TransportChannel, Protocol):
 
 
 class Connector(Protocol):
-    """Creates channels."""
+    """Creates the channels through which a client reaches nodes: gRPC ones, or simulated ones."""
 
     def connect(self, address: str) -> TransportChannel:
         """Return a channel to "host:port" without connecting yet."""
@@ -131,10 +134,10 @@ class Environment:
     """The client's `Tracing`, or None if tracing is off. Read it with `tracing_option.tracing_of`."""
 
     def random_bytes(self, count: int) -> bytes:
-        """Return random bytes, which are as hard to guess as the numbers of `random`."""
+        """Return bytes from this environment's `random`, which is cryptographic outside tests."""
         return bytes(int(self.random.random() * 256) for _ in range(count))
 
     @property
     def session_clock(self) -> ClientClock:
-        """The clock for sessions and tokens, which expire even while this machine sleeps."""
+        """The clock that times group sessions and tokens. It keeps running while the machine sleeps."""
         return self.waking_clock or self.clock

@@ -12,6 +12,8 @@ from typing import Protocol
 
 
 class _Client(Protocol):
+    """A client object whose `__del__` reports the work that was lost because it was not closed."""
+
     def __del__(self) -> None: ...
 
 

@@ -40,7 +40,10 @@ _RECORD: Final = pa.struct(RECORD_SCHEMA)
 
 
 def to_record_batch(slices: Sequence[BatchSlice]) -> pa.RecordBatch:
-    """Convert one or more slices to one record batch, in order. Raises DataCorrupt."""
+    """Convert one or more slices of stored batches to one Arrow record batch. Raises DataCorrupt.
+
+    The records keep their order.
+    """
     decompressor = new_decompressor()
     parts = [
         (_from_columns if is_large else _from_records)(list(run), decompressor)
@@ -109,10 +112,11 @@ def _from_columns(
 
 
 class _BinaryBuilder:
-    """Concatenates binary columns, and copies each one's bytes as soon as it is appended.
+    """Builds one Arrow binary array from the binary columns of several batches.
 
-    If all columns were kept until the end, malloc would return their memory to the kernel each
-    time. The resulting page faults cost as much as decompression.
+    Each column's bytes are copied as soon as the column is appended. If all columns were kept until the
+    end, malloc would return their memory to the kernel after every array. The resulting page faults
+    cost as much as decompression.
     """
 
     def __init__(self, bytes_max: int) -> None:

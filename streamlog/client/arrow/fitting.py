@@ -25,10 +25,10 @@ _NANOS_YEARS: Final = range(1678, 2262)
 
 
 def converter_for(kind: pa.DataType, *, is_plain_json: bool = False) -> ValueConverter:
-    """Return a function that converts values for an Arrow type.
+    """Return a function that converts decoded Python values so that the Arrow type `kind` can store them.
 
-    Raises ValueError for a type that no registered schema produces. Set `is_plain_json` for the results
-    of `json_types.load`, whose numbers keep their digits.
+    Set `is_plain_json` if the values come from `json_types.load`, which keeps fractions as text. Raises
+    ValueError for an Arrow type that no registered schema produces.
     """
 
     def of(kind: pa.DataType) -> ValueConverter:
@@ -87,7 +87,10 @@ def _list_converter(kind: pa.DataType, fit_item: ValueConverter) -> ValueConvert
 
 
 def _convert_nested(step: str | int, fit: ValueConverter, value: Any) -> object:
-    """Convert a nested value, and add its field name or index to the path of an error."""
+    """Convert a struct's field, a map's value or a list's item with `fit`.
+
+    If that raises InvalidPayload, add `step` (the name or the index) to the error's field path.
+    """
     try:
         return None if value is None else fit(value)
     except InvalidPayload as error:
@@ -101,7 +104,7 @@ def _type_mismatch_error(value: object, kind: pa.DataType) -> InvalidPayload:
 
 
 def _scalar_converter(kind: pa.DataType, text: Callable[[Any], str]) -> Callable[[Any], object]:
-    """Return a function that gives the value to store, or None if the value does not fit."""
+    """Return a function that converts a Python value for a scalar Arrow type, or gives None if unfit."""
     if pa.types.is_integer(kind):
         low = -(1 << kind.bit_width - 1) if pa.types.is_signed_integer(kind) else 0
         return _integer_converter(low, low + (1 << kind.bit_width))

@@ -35,9 +35,9 @@ def load(value: bytes) -> dict[str, Any]:
 
 
 def dump(value: object, kind: pa.DataType | None) -> str:
-    """Serialize a result of `load` as JSON that matches the Arrow type `kind`.
+    """Serialize a parsed JSON value back to JSON text that matches the Arrow type `kind`.
 
-    Fields that the type lacks are left out, and a value whose type is string becomes a JSON string.
+    Fields that the type lacks are left out. Where the type has a string, any value becomes a JSON string.
     """
     if kind == pa.string() and value is not None and type(value) is not str:
         value = dump(value, None)
@@ -52,7 +52,7 @@ def dump(value: object, kind: pa.DataType | None) -> str:
 
 
 def type_of(value: object, depth: int = 0) -> pa.DataType:
-    """Return the narrowest Arrow type for a result of `load`."""
+    """Return the narrowest Arrow type that can store a parsed JSON value."""
     match value:
         case None:
             return pa.null()
@@ -74,7 +74,10 @@ def type_of(value: object, depth: int = 0) -> pa.DataType:
 
 
 def widen_struct(known: pa.StructType, found: pa.StructType) -> pa.StructType:
-    """Return the type that holds both types. Raises ValueError for more than FIELDS_MAX fields."""
+    """Return an Arrow struct type that can store the values of both `known` and `found`.
+
+    Raises ValueError if it would have more than `FIELDS_MAX` fields.
+    """
     both = common_type(known, found)
     if both != known and field_count(both) > FIELDS_MAX:
         raise ValueError(
@@ -85,9 +88,10 @@ def widen_struct(known: pa.StructType, found: pa.StructType) -> pa.StructType:
 
 
 def schema_of(known: pa.StructType) -> pa.Schema:
-    """Convert a type to a schema, using string for fields that were always null or `{}`.
+    """Convert an inferred struct type to an Arrow schema.
 
-    Parquet and query engines have no types for those.
+    Fields that were always null or `{}` become strings, because Parquet and query engines have no types
+    for them.
     """
     return pa.schema({field.name: storable_type(field.type) for field in known})
 

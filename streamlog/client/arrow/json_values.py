@@ -42,7 +42,10 @@ class JsonValueDecoder:
             raise ValueError(f"{error}; a string takes any JSON value") from None
 
     def decode(self, values: pa.BinaryArray) -> tuple[list[pa.Array], ProblemsByRow]:
-        """Return a column per field, and the invalid rows. Null and invalid values give nulls."""
+        """Parse JSON record values into one Arrow array per field. Also return the problems by row.
+
+        A null or invalid value gives a null in every array.
+        """
         invalid: ProblemsByRow = {}
         try:
             table = _parse(values, self.schema)
@@ -52,7 +55,11 @@ class JsonValueDecoder:
         return [column.combine_chunks() for column in table.columns], invalid
 
     def _decode_slice(self, values: pa.BinaryArray, first: int, invalid: ProblemsByRow) -> pa.Table:
-        """Parse the slice at row `first`, rewriting its values in Python if Arrow refuses it."""
+        """Parse a part of a batch's JSON values, which begins at row `first`, into an Arrow table.
+
+        If Arrow's parser refuses them, rewrite each value in Python to match the schema, and try again.
+        The problems of values that still fail are added to `invalid`.
+        """
         try:
             return _parse(values, self.schema)
         except pa.ArrowInvalid:
@@ -84,7 +91,11 @@ class JsonValueDecoder:
 
 
 def infer_type(values: pa.BinaryArray, known: pa.StructType) -> tuple[pa.StructType, ProblemsByRow]:
-    """Widen the known type to hold these values. Raises ValueError for too many fields."""
+    """Widen the struct type `known` so that it can store these JSON values.
+
+    Return the wider type, and the problem of each row that is not a JSON object. Raises ValueError for
+    too many fields.
+    """
     invalid: ProblemsByRow = {}
     if _all_fit_type(values, known):
         return known, invalid

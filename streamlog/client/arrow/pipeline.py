@@ -40,7 +40,10 @@ ResultT = TypeVar("ResultT")
 async def record_batches(
     scan: Scan, layout: ArrowLayout, cache: SchemaCache, threads: int | None
 ) -> AsyncGenerator[pa.RecordBatch, None]:
-    """Yield the scan as Arrow batches, at least one. Raises ClientError."""
+    """Yield the records that `scan` reads as Arrow record batches. Raises ClientError.
+
+    If there are no records, one empty batch is yielded.
+    """
     is_empty = True
     if layout.needs_schemas:
         converted = _decode_with_schemas(layout, scan, cache, threads)
@@ -55,7 +58,10 @@ async def record_batches(
 
 
 async def infer_schema(scan: Scan, keep_invalid: bool, threads: int | None) -> pa.Schema:
-    """Return the fields of all JSON values. Raises ClientError, or ValueError for too many."""
+    """Read all records of `scan`, and return an Arrow schema with every field of their JSON values.
+
+    Raises ClientError, or ValueError if there are too many fields.
+    """
     known = pa.struct([])
 
     def infer(batch: pa.RecordBatch) -> pa.StructType:
@@ -73,9 +79,11 @@ async def infer_schema(scan: Scan, keep_invalid: bool, threads: int | None) -> p
 async def infer_registered_schema(
     scan: Scan, cache: SchemaCache, keep_invalid: bool, threads: int | None
 ) -> pa.Schema:
-    """Return the fields of the values' registered schemas, and those of plain JSON values.
+    """Read all records of `scan`, and return an Arrow schema with every field of their values.
 
-    If no value has a schema, the result is that of `infer_schema`. This raises the same errors.
+    The fields come from each value's schema in the registry, or from the value itself if it is plain
+    JSON. Raises ClientError, or ValueError if there are too many fields. If no value has a registered
+    schema, the result is the same as from `infer_schema`.
     """
     plain = pa.struct([])
     registered: pa.StructType | None = None

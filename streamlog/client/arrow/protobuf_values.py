@@ -29,7 +29,7 @@ It takes the message's depth and its number of fields.
 
 
 class ProtobufValueDecoder:
-    """Decodes the fields of one protobuf message type."""
+    """Decodes record values of one protobuf message type into Arrow columns, one per field."""
 
     def __init__(self, message: type[Message]) -> None:
         self._message = message
@@ -37,7 +37,7 @@ class ProtobufValueDecoder:
         self.schema = pa.schema(self._type)
 
     def decode(self, values: pa.BinaryArray) -> tuple[list[pa.Array], dict[int, str]]:
-        """Return a column per field, and the problem with each invalid value by row."""
+        """Parse protobuf values into one Arrow array per field. Also return the problems by row."""
         rows: list[object] = [None] * len(values)
         invalid = {}
         for row, value in enumerate(values.to_pylist()):

@@ -45,21 +45,28 @@ A value with any other id is treated as having no schema header.
 
 
 def registry_mark_of(values: object) -> bytes | None:
-    """Return the `REGISTRY_MARK_KEY` metadata of an Arrow schema, or None if `values` is not a marked schema."""
+    """Return the metadata entry that marks an Arrow schema as inferred from registered schemas.
+
+    Return None if `values` has no such entry, or is not an Arrow schema.
+    """
     return (values.metadata or {}).get(REGISTRY_MARK_KEY) if isinstance(values, pa.Schema) else None
 
 
 def schema_ids(values: pa.BinaryArray) -> list[int]:
-    """Return the schema ids in the values' headers, ascending. Other data may look like an id too."""
+    """Return the schema registry ids with which these record values begin, in ascending order.
+
+    A value that has no schema may begin with bytes that look like an id, and is included too.
+    """
     headed = values.filter(pc.starts_with(values, "\0"))
     headers = pc.unique(pc.binary_slice(headed, 0, HEADER_BYTES)).to_pylist()
     return sorted(found[0] for found in map(split_header, headers) if found and found[0])
 
 
 async def load_schemas(cache: SchemaCache, ids: list[int]) -> SchemasById:
-    """Fetch the schemas. Raises ClientError if the registry does not answer.
+    """Fetch schemas from the registry by id. An id that is unusable maps to a text that says why.
 
-    An outage must fail the reading, because `keep_invalid` would turn it into rows without fields.
+    Raises ClientError if the registry does not answer. An outage must fail the whole read, because with
+    `keep_invalid` good records would otherwise become rows without fields.
     """
     schemas: dict[int, Schema | str] = {}
     misses = 0
@@ -84,7 +91,7 @@ async def load_schemas(cache: SchemaCache, ids: list[int]) -> SchemasById:
 
 @dataclass(slots=True)
 class _SchemaGroup:
-    """The values of a batch that have one schema and, in Protobuf, one message."""
+    """The payloads in a batch that share one registered schema and, in Protobuf, one message type."""
 
     schema_id: int
     schema: Schema
@@ -96,8 +103,11 @@ class _SchemaGroup:
 def infer_type(
     values: pa.BinaryArray, schemas: SchemasById, known: pa.StructType
 ) -> tuple[list[pa.StructType], pa.StructType, ProblemsByRow]:
-    """Return the types of the values' schemas, the `known` type of plain JSON widened to hold the
-    other values, and the invalid rows. Raises ValueError for too many fields.
+    """Infer the Arrow types of a batch of record values that may have registered schemas.
+
+    Return three things: the type of each registered schema in use, the struct type `known` widened to
+    store the plain JSON values, and the problem of each invalid row. Raises ValueError for too many
+    fields.
     """
     groups, plain, invalid = _group_by_schema(values, schemas)
     others = pa.array(map(plain.get, range(len(values))), pa.binary())
@@ -106,7 +116,10 @@ def infer_type(
 
 
 def widen_struct(known: pa.StructType, found: pa.StructType) -> pa.StructType:
-    """Return the type that holds both types. Raises ValueError for too many fields."""
+    """Return an Arrow struct type that can store the values of both `known` and `found`.
+
+    Raises TooManyFields.
+    """
     from streamlog.client.arrow.schema_types import FIELDS_MAX, TooManyFields
 
     if field_count(both := common_type(known, found)) > FIELDS_MAX:
@@ -115,7 +128,10 @@ def widen_struct(known: pa.StructType, found: pa.StructType) -> pa.StructType:
 
 
 def schema_of(registered: pa.StructType, plain: pa.StructType) -> pa.Schema:
-    """Return the marked schema for the types of the registered schemas and of plain JSON."""
+    """Merge the struct types of the registered schemas and of plain JSON values into one Arrow schema.
+
+    The result has the metadata key `REGISTRY_MARK_KEY`, so that its users look up registered schemas.
+    """
     mark = ALSO_JSON if plain.num_fields else ONLY_SCHEMAS
     return json_types.schema_of(widen_struct(registered, plain)).with_metadata(
         {REGISTRY_MARK_KEY: mark}
@@ -123,9 +139,9 @@ def schema_of(registered: pa.StructType, plain: pa.StructType) -> pa.Schema:
 
 
 class RegisteredValueDecoder:
-    """Decodes values with registered schemas into the columns of a marked Arrow schema.
+    """Decodes record values into Arrow columns, using each value's schema from the schema registry.
 
-    The constructor raises ValueError for an unsupported type.
+    The constructor raises ValueError if a column has an unsupported type.
     """
 
     def __init__(self, schema: pa.Schema) -> None:
@@ -138,7 +154,10 @@ class RegisteredValueDecoder:
     def decode(
         self, values: pa.BinaryArray, schemas: SchemasById
     ) -> tuple[list[pa.Array], ProblemsByRow]:
-        """Return a column per field, and the invalid rows. Null and invalid values give nulls."""
+        """Decode record values into one Arrow array per field, and also return each bad row's problem.
+
+        A null or invalid value gives a null in every array.
+        """
         groups, plain, invalid = _group_by_schema(values, schemas)
         rows: list[object] = [None] * len(values)
         for group in groups:
@@ -172,9 +191,10 @@ class RegisteredValueDecoder:
     def _warn_on_dropped_fields(
         self, group: _SchemaGroup, own: pa.DataType, convert: ValueConverter
     ) -> ValueConverter:
-        """Wrap a conversion so that it logs the first undeclared field that has no column.
+        """Wrap `convert` so that it logs one warning if a value has a field that would be dropped.
 
-        `own` is the Arrow type of the group's own schema.
+        Such a field has no column, and is not declared in the value's registered schema either. `own` is
+        the Arrow type of that schema.
         """
         schema_type = group.schema.schema_type
         if self._has_warned or schema_type == SchemaType.AVRO:
@@ -202,7 +222,7 @@ class RegisteredValueDecoder:
 
 
 def _path_without_column(value: Any, kind: pa.DataType) -> tuple[str | int, ...]:
-    """Return the path of the first property of a JSON value that a type has no place for."""
+    """Return the path of the first property in a JSON value that the Arrow type lacks, or `()`."""
     steps: Iterable[tuple[str | int, Any]]
     if type(value) is dict and (pa.types.is_struct(kind) or pa.types.is_map(kind)):
         steps = value.items()
@@ -231,7 +251,11 @@ def _item_type(kind: pa.DataType) -> pa.DataType:
 def _group_by_schema(
     values: pa.BinaryArray, schemas: SchemasById
 ) -> tuple[list[_SchemaGroup], dict[int, bytes], ProblemsByRow]:
-    """Divide the values into groups by ascending schema id, values without a schema, and invalid ones."""
+    """Sort a batch's record values by the schema id in their headers.
+
+    Return the payloads of each schema in ascending order of id, the values without a schema by row, and
+    the problem of each invalid row.
+    """
     if any(isinstance(each, Schema) for each in schemas.values()):
         from streamlog.schemas.structure import structure_of
 
@@ -265,7 +289,7 @@ def _conversion(group: _SchemaGroup) -> Conversion:
 
 
 def _as_row_type(kind: pa.DataType) -> pa.StructType:
-    """Return the columns for a type. A type without fields gets the single column `value`."""
+    """Return a struct type that has fields as it is. Wrap any other type in a field named `value`."""
     return kind if pa.types.is_struct(kind) and kind.num_fields else pa.struct({"value": kind})
 
 

@@ -71,7 +71,7 @@ _JSON_KINDS: Final = {
 
 
 class TooManyFields(ValueError):
-    """The schemas have more fields than a reading may have."""
+    """The records' schemas have more than `FIELDS_MAX` fields in all, or are too complex for Arrow."""
 
     def __init__(self) -> None:
         super().__init__(
@@ -82,10 +82,10 @@ class TooManyFields(ValueError):
 
 @lru_cache(maxsize=64)
 def conversion_of(structure: Any) -> Conversion:
-    """Return the type for a result of `structure_of`. Raises TooManyFields.
+    """Return the Arrow type for an Avro type, a JSON Schema or a Protobuf descriptor, with a converter.
 
-    The function that comes with the type converts a Protobuf message. For the other formats, it
-    returns its argument.
+    The converter turns a Protobuf message into a row of that type. For Avro and JSON, it returns its
+    argument unchanged. Raises TooManyFields.
     """
     best = _derive_at_depth(structure, DEPTH_MAX)
     if best is None:
@@ -99,7 +99,10 @@ def conversion_of(structure: Any) -> Conversion:
 
 
 def _derive_at_depth(structure: Any, depth_max: int) -> Conversion | None:
-    """Return the type that is cut off at this depth, or None if it is too large."""
+    """Return a schema's Arrow type and converter, expanding nested types only down to `depth_max`.
+
+    Return None if the type has too many fields, or takes too many steps to derive.
+    """
     walk = _TypeDerivation(depth_max)
     found: Conversion
     try:
@@ -125,7 +128,10 @@ class _TypeDerivation:
         self._budget = StepBudget(STEPS_MAX)
 
     def may_expand(self, depth: int, fields: int) -> bool:
-        """Return whether a nested type gets its own fields. Raises LimitExceeded."""
+        """Return whether a nested type at this depth is expanded into fields, rather than stored whole.
+
+        Raises LimitExceeded once the derivation has taken too many steps.
+        """
         self._budget.spend(1 + fields * (depth < self._depth_max))
         return depth < self._depth_max
 
@@ -148,7 +154,7 @@ class _TypeDerivation:
     def json(
         self, nodes: list[JsonSchemaNode], parents: tuple[frozenset[JsonSchemaNode], ...]
     ) -> pa.DataType:
-        """Return the type of the values that match all the nodes."""
+        """Return the Arrow type for the JSON values that match all of these JSON Schema nodes."""
         if frozenset(nodes) in parents:
             return pa.string()
         return self._json_choices([], nodes, (*parents, frozenset(nodes)))
@@ -159,9 +165,9 @@ class _TypeDerivation:
         nodes: list[JsonSchemaNode],
         parents: tuple[frozenset[JsonSchemaNode], ...],
     ) -> pa.DataType:
-        """Return the common type of all alternatives of `nodes`, each combined with the `known` nodes.
+        """Return an Arrow type for all branches (`anyOf`, `oneOf`, `if`) of these JSON Schema nodes.
 
-        The alternatives of the `known` nodes have already been chosen.
+        A value must also match the `known` nodes, whose branches the callers have already chosen.
         """
         added = list(dict.fromkeys(nodes))
         seen = set(added)

@@ -36,7 +36,7 @@ class InvalidValue(RecordUndecodable):
     """
 
     def __init__(self, batch: pa.RecordBatch, invalid: Mapping[int, str]) -> None:
-        """Describe the first of the `invalid` rows, which map to their problems."""
+        """Build the error for the batch's first invalid row. `invalid` maps row numbers to problems."""
         row = min(invalid)
         topic, partition, offset = (column[row].as_py() for column in batch.columns[:3])
         super().__init__(topic, partition, offset, "value")
@@ -49,13 +49,16 @@ class InvalidValue(RecordUndecodable):
 
 
 class ArrowLayout:
-    """The Arrow columns (`schema`) that a reading returns, and the conversion of batches to them.
+    """The columns (`schema`) of a `Reading`'s Arrow result, and the decoding of values into them.
 
     The constructor raises TypeError or ValueError.
     """
 
     def __init__(self, values: Values, keep_invalid: bool) -> None:
-        """Take the arguments of `Reading.iter_arrow`, with "json" or "schema" replaced by fields."""
+        """Choose the columns and the decoder for the arguments of `Reading.iter_arrow`.
+
+        If `values` was "json" or "schema", the caller must pass the inferred Arrow schema instead.
+        """
         self._decoder = _decoder_of(values)
         self._keep_invalid = keep_invalid
         self.needs_schemas = isinstance(self._decoder, RegisteredValueDecoder)
@@ -72,9 +75,10 @@ class ArrowLayout:
     def convert_batch(
         self, batch: pa.RecordBatch, schemas: SchemasById | None = None
     ) -> pa.RecordBatch:
-        """Convert a batch whose values are bytes. Any thread may call this. Raises InvalidValue.
+        """Replace a record batch's column of raw values with their decoded fields. Raises InvalidValue.
 
-        If `needs_schemas` is set, pass the registered schemas of the batch.
+        If `needs_schemas` is set, pass the registered schemas that the values name. Any thread may call
+        this method.
         """
         if self._decoder is None:
             return batch

@@ -20,7 +20,7 @@ _INTEGER_DIGITS: Final = 20
 
 
 def common_type(one: pa.DataType, other: pa.DataType) -> pa.DataType:
-    """Return the narrowest type that holds both types."""
+    """Return the narrowest Arrow type that can store the values of both `one` and `other`."""
     if other in (one, pa.null()):
         return one
     if one == pa.null():
@@ -48,7 +48,7 @@ def storable_type(kind: pa.DataType) -> pa.DataType:
 def replace_leaf_types(
     kind: pa.DataType, replace: Callable[[pa.DataType], pa.DataType]
 ) -> pa.DataType:
-    """Return a type in which `replace` has been applied to each part that has no fields."""
+    """Return a copy of a nested Arrow type in which `replace` has mapped every innermost type."""
     if not kind.num_fields:
         return replace(kind)
     if pa.types.is_map(kind):

@@ -47,9 +47,9 @@ class RetryBudget:
         return self._deadline_ms - self._now_ms()
 
     async def pause(self, least_ms: float = 0) -> bool:
-        """Wait at least `least_ms` before the next attempt, and return True.
+        """Sleep before the next attempt, for the backoff time but at least `least_ms`, and return True.
 
-        Return False at once if the pause would reach the deadline.
+        Return False without sleeping if the call's deadline would pass meanwhile.
         """
         wait_ms = max(self._backoff.next_ms(), least_ms)
         if wait_ms >= self.remaining_ms:

@@ -173,11 +173,11 @@ class ClusterMetadata:
         return self._topics.get(name)
 
     def is_tracked(self, name: str) -> bool:
-        """Return whether this topic is kept fresh, or is being looked for."""
+        """Return whether refreshes include this topic, because it was found or is being looked up."""
         return name in self._tracked_topics or name in self._awaited_topics
 
     def topic_error(self, name: str) -> ClientError | None:
-        """Return the error that the newest response gave for this topic, if any."""
+        """Return the error that the latest metadata response reported for this topic, or None."""
         return self._errors.get(name)
 
     def name_of(self, topic_id: int) -> str:
@@ -185,7 +185,7 @@ class ClusterMetadata:
         return self._topic_names_by_id.get(topic_id, "")
 
     def access_error(self, name: str) -> ClientError | None:
-        """Return the login or permission error that hides this topic's leaders, if any."""
+        """Return the login or permission error that denies the client this topic's metadata, if any."""
         error = self._errors.get(name)
         return self._login_error or (error if isinstance(error, PermissionDenied) else None)
 
@@ -197,9 +197,9 @@ class ClusterMetadata:
     def note_leader(
         self, topic_id: int, partition: int, *, node_id: int, term: int, address: str = ""
     ) -> bool:
-        """Record a leader that a node reported, and return whether it is new.
+        """Cache the partition leader that a node reported, and return whether that changed the cache.
 
-        A lower term than the known one is ignored.
+        The report is ignored if its Raft term is lower than the cached one.
         """
         view = self._partition(topic_id, partition)
         if view is None or term < view.leader_term or node_id == 0:
@@ -215,7 +215,7 @@ class ClusterMetadata:
         return is_news
 
     def note_not_leader(self, topic_id: int, partition: int, error: ClientError) -> bool:
-        """Record the hint in a NOT_LEADER error, and return whether it named a new leader."""
+        """Cache the leader that a NOT_LEADER error names, and return whether that changed the cache."""
         try:
             node_id = int(error.metadata.get("leader_node_id", "0"))
             term = int(error.metadata.get("leader_term", "0"))
@@ -237,7 +237,7 @@ class ClusterMetadata:
         self._listeners.append(listener)
 
     def request_refresh(self) -> None:
-        """Have `keep_fresh` refresh soon, because something contradicted the cache."""
+        """Ask the background task to refresh the metadata soon, because the cache seems stale."""
         self._refresh_wanted.set()
 
     async def topic(
@@ -329,7 +329,7 @@ class ClusterMetadata:
         return ids
 
     async def refresh(self) -> None:
-        """Refresh all tracked topics, or share the response to a refresh that is running.
+        """Fetch the metadata of all topics in use again. Concurrent callers share one request.
 
         Raises ClientError if no node answers within `total_timeout_ms`.
         """
@@ -340,10 +340,11 @@ class ClusterMetadata:
     async def _request_shared(
         self, seen: int, timeout_ms: float, *, everything: bool = False
     ) -> None:
-        """Request the metadata of the topics that callers wait for, or with `everything` of all topics.
+        """Send a metadata request, unless another caller's request has been answered in the meantime.
 
-        `seen` is the number of such responses that the caller knows of. No request is sent if another has
-        arrived since. Raises ClientError if no node answers in time.
+        The request covers the topics that callers are waiting for, or with `everything` all topics in
+        use. `seen` is the number of responses of that kind that the caller already knows of. Raises
+        ClientError if no node answers in time.
         """
         try:
             async with asyncio.timeout(max(0, timeout_ms) / 1_000), self._request_lock:
@@ -383,7 +384,10 @@ class ClusterMetadata:
         return ConnectionLost("no node answered in time", code=UNAVAILABLE, retriable=True)
 
     async def keep_fresh(self) -> None:
-        """Refresh on request and periodically, until cancelled. The cache's owner runs this."""
+        """Refresh the metadata periodically and after each `request_refresh`, until cancelled.
+
+        The object that owns this cache runs it as a background task.
+        """
         backoff = Backoff(REFRESH_SPACING_MS_FIRST, REFRESH_SPACING_MS_MAX, self.environment.random)
         now_ms = self.environment.clock.monotonic_ms
         while True:
@@ -464,9 +468,10 @@ class ClusterMetadata:
                 raise error or self._no_answer_error()
 
     def connections_to_try(self) -> list[NodeConnection]:
-        """Return the live nodes in rotating order, then the bootstrap and the spare addresses.
+        """Return the connections in the order in which to try them for a call that any node can answer.
 
-        With `bootstrap_first`, the bootstrap addresses come first. Silent nodes come last.
+        Live nodes come first, in rotating order, then the bootstrap addresses, and then the fallback
+        addresses. `bootstrap_first` swaps the first two groups. Nodes that recently timed out come last.
         """
         self._rotation += 1
         live = [
@@ -488,22 +493,25 @@ class ClusterMetadata:
         return [self.connections.to(each) for each in sorted(order, key=avoided.__contains__)]
 
     def avoid_silent_node(self, address: str) -> None:
-        """Try this node last for a while, because each call to a frozen node costs a timeout."""
+        """For a while, try an unresponsive node after all others, because calls to it time out."""
         self._avoided_until_ms[address] = (
             self.environment.clock.monotonic_ms() + SILENT_NODE_AVOID_MS
         )
 
     async def load_fallback_addresses(self, connection: NodeConnection) -> None:
-        """Ask a node for the other nodes' addresses, as a fallback if the bootstrap addresses fail.
+        """Ask a node for all nodes' addresses, to try them if the bootstrap addresses stop answering.
 
-        This is for an owner that looks up no topics, and may be unable to reach the advertised
-        addresses. A failure is ignored.
+        A client that looks up no topics would never learn these addresses otherwise. They are only a
+        fallback, because the client may be unable to reach them. A failure of the request is ignored.
         """
         if (answer := await _ask_for_nodes(connection)) is not None:
             self._fallback_addresses = [node.address for node in answer.nodes if node.address]
 
     async def _is_reported_down(self, silent: NodeConnection) -> bool:
-        """Return whether the first other node that answers has lost contact with the silent node too."""
+        """Ask another node whether it has also lost contact with the unresponsive node `silent`.
+
+        The first node that answers decides. Return False if none answers.
+        """
         for connection in self.connections_to_try():
             if connection is silent or (silent.node_id and connection.node_id == silent.node_id):
                 continue
@@ -575,7 +583,10 @@ async def _ask_for_nodes(connection: NodeConnection) -> GetMetadataResponse | No
 
 
 def _more_informative_error(new: ClientError, old: ClientError | None) -> ClientError:
-    """Return the newer error, unless a mere timeout would hide a TLS or token problem."""
+    """Choose which of two failed attempts to report.
+
+    Return `new`, unless it is only a lost connection and `old` shows a problem with TLS or a token.
+    """
     if old is None or type(new) is not ConnectionLost:
         return new
     if isinstance(old, TlsFailed) or old.reason == Reason.AUTHENTICATION_UNAVAILABLE.name:

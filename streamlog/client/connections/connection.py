@@ -60,7 +60,7 @@ class NodeHandshake:
 
 
 class NodeConnection:
-    """The channel to one address, with the state of its handshake."""
+    """A client's connection to one node: the channel, and the result of the protocol handshake."""
 
     def __init__(self, address: str, channel: TransportChannel, pool: NodeConnectionPool) -> None:
         self.address = address
@@ -73,7 +73,10 @@ class NodeConnection:
         self.watch = NodeWatch(address, self._answers_ping, partial(pool.is_reported_down, self))
 
     async def ready(self) -> NodeHandshake:
-        """Make the handshake if necessary. Raises a ClientError that is never indefinite."""
+        """Return the node's handshake, and perform the handshake first if necessary.
+
+        Raises ClientError with `indefinite` False, because the caller's own request has not been sent.
+        """
         if self._limits is None:
             async with self._handshake_lock:
                 if self._limits is None:
@@ -92,10 +95,10 @@ class NodeConnection:
         *,
         handshake: bool = True,
     ) -> ResponseT:
-        """Call the method that takes this request. Raises ClientError.
+        """Send a unary request to the node, and return its response. Raises ClientError.
 
-        The timeout also applies to the handshake. Pass `handshake=False` for a node that has not
-        joined its cluster, because it answers no handshake.
+        The request's type selects the gRPC method. The timeout also applies to the handshake. Pass
+        `handshake=False` for a node that has not joined its cluster, because it answers no handshake.
         """
         if self._limits is None and handshake:
             try:
@@ -144,7 +147,10 @@ class NodeConnection:
         )
 
     async def _answers_ping(self) -> bool:
-        """Return whether the node responds at all. A handshake never waits for a quota."""
+        """Ping the node, and return whether it sent any response, even an error.
+
+        The ping is a handshake request, because quotas never delay those.
+        """
         try:
             await self._call(self._handshake_request(), HandshakeResponse, PING_TIMEOUT_MS)
         except ClientError as error:
@@ -234,7 +240,10 @@ def method_of(request: Message) -> str:
 
 
 async def all_pages(request: Any, call: Callable[[], Awaitable[ResponseT]]) -> list[ResponseT]:
-    """Return every page of a listing. `call` sends `request`, whose `page_token` is advanced."""
+    """Fetch every page of a paginated listing, and return the responses.
+
+    `call` must send `request`. This function sets the request's `page_token` between the calls.
+    """
     pages: list[Any] = [await call()]
     while token := pages[-1].next_page_token:
         request.page_token = token

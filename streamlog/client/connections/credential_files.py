@@ -39,7 +39,7 @@ def absolute_path(file: File) -> Path:
 
 
 def read_pem_file(name: str, path: Path, *, secret: bool = False, once: bool = False) -> bytes:
-    """Return a PEM file. A `secret` must not be readable by everybody."""
+    """Return a PEM file's contents. With `secret`, raise ValueError if all users can read the file."""
     decode = partial(normalize_pem, opened_by_name=name != "ca_file")
     return read_and_decode(decode, name, path, secret=secret, once=once)
 

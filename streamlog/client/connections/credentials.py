@@ -77,7 +77,10 @@ class _Secret:
 
     @property
     def origin(self) -> str:
-        """The argument's name and the file's path for error messages, or "" if there is no file."""
+        """The argument's name and the file's path, to say in error messages where the secret came from.
+
+        It is "" for a secret that was given directly.
+        """
         return "" if self._path is None else f"{self._name} {self._path}"
 
     async def newest(self) -> str:
@@ -88,7 +91,10 @@ class _Secret:
 
 
 class StoredTokenSource:
-    """Provides a fixed API key or JWT, or the one in a file. Raises ValueError for a file without one."""
+    """Provides an API key or a JWT that was given directly or is stored in a file.
+
+    The constructor raises ValueError if the file contains no token.
+    """
 
     def __init__(self, security: Security, environment: Environment) -> None:
         self._secret = _Secret(security, "token", checked_token, environment)
@@ -111,7 +117,7 @@ class FunctionTokenSource:
         """
 
     async def issue(self) -> IssuedToken:
-        """Call the function and return its token. Raises NotSent."""
+        """Get a token from the application's function. Raises NotSent if the function fails."""
         name = f"the token function {name_of(self._function)}"
         try:
             result = await self._offload(self._function)
@@ -133,7 +139,10 @@ class FunctionTokenSource:
 
 
 class ScramTokenSource:
-    """Provides session tokens through SCRAM. Raises ValueError for a file without a password."""
+    """Provides session tokens by logging in with a user name and a password (SCRAM).
+
+    The constructor raises ValueError if the password file contains no password.
+    """
 
     def __init__(self, security: Security, environment: Environment) -> None:
         self._user = security.user or ""
@@ -143,7 +152,10 @@ class ScramTokenSource:
         self._salt_password = lru_cache(maxsize=1)(partial(salted_password, self._mechanism))
 
     async def issue(self, channel: TransportChannel, address: str) -> IssuedToken:
-        """Log in at one node. Raises TransportError."""
+        """Log in at one node. Return the session token, and the milliseconds until its renewal.
+
+        Raises TransportError.
+        """
         password = await self._secret.newest()
         stream = channel.stream(LOGIN_METHOD)
         try:

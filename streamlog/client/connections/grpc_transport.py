@@ -137,7 +137,10 @@ async def _result_or_error(answer: Awaitable[AnswerT]) -> AnswerT | TransportErr
 
 
 class _GrpcStream:
-    """One bidirectional call. The call is None if it could not begin or the channel was closed."""
+    """Wraps one bidirectional gRPC call as a `TransportStream`.
+
+    `_call` is None if the call could not begin, or if its channel has been closed.
+    """
 
     def __init__(
         self, call: Any | None, diagnose: Callable[[TransportError], Awaitable[TransportError]]
@@ -294,7 +297,7 @@ class _GrpcChannel:
         return outcome
 
     async def _with_tls_diagnosis(self, error: TransportError) -> TransportError:
-        """Return the error, with a diagnosis if TLS caused it."""
+        """Return a connection error, rewritten to explain the TLS problem behind it if there is one."""
         if not (
             error.message.startswith(_NOT_CONNECTED) and _POSSIBLE_TLS_ERROR.search(error.message)
         ):
@@ -312,9 +315,10 @@ class _GrpcChannel:
         return error
 
     async def _on_login_failed(self, error: TransportError) -> TransportError:
-        """Return the diagnosed error of a login stream, and recreate the channel if that is due.
+        """Handle a failed login stream, and return its error with an explanation of any TLS problem.
 
-        Unary calls usually recreate the channel, but none is made before a login succeeds.
+        If the node has long been unreachable, also close the gRPC channel, so that the next call opens a
+        new one. Unary calls normally do that, but none is made before a login succeeds.
         """
         if error.code == _UNAVAILABLE and not error.details:
             self._lost_at_s = self._lost_at_s or self.loop.time()
@@ -322,9 +326,11 @@ class _GrpcChannel:
         return await self._with_tls_diagnosis(error)
 
     async def _drop_channel_if_stale(self) -> None:
-        """Drop the gRPC channel if it is idle and has long been unreachable, or has old certificates.
+        """Close the gRPC channel if it is stale, so that the next call opens a new one.
 
-        In the second case, its streams end as they do after a lost connection.
+        A channel is stale if the node has long been unreachable and no call is running. It is also
+        stale if the certificate files have changed and no unary call is running. Open streams then end
+        as they do after a lost connection.
         """
         if self._tls is not None:
             await self._tls.refresh()
@@ -383,7 +389,10 @@ class _GrpcChannel:
         self._resumed = asyncio.Event()
 
     async def suspend(self, within_s: float) -> None:
-        """Hold new calls, wait up to `within_s` for unary calls, and close the gRPC channel."""
+        """Close the gRPC channel before a fork, after waiting up to `within_s` for running unary calls.
+
+        New calls wait until `resume`.
+        """
         self.hold()
         self._idle.clear()
         if self._unary_calls_in_flight:
@@ -399,10 +408,13 @@ class _GrpcChannel:
 
 
 class GrpcConnector:
-    """Creates gRPC channels. Raises WrongUse in a process where gRPC cannot work."""
+    """Creates gRPC channels to nodes.
+
+    The constructor raises WrongUse if a fork, gevent or eventlet has made gRPC unusable in this process.
+    """
 
     def __init__(self, client_id: str = "", tls: TlsFiles | None = None) -> None:
-        """Prepare the options. Nodes read `client_id` from the user agent."""
+        """Prepare gRPC's channel options. `client_id` is sent to the nodes in the user agent."""
         _FORKS.check()
         self._options = CHANNEL_OPTIONS
         self._tls = tls

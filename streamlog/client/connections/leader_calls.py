@@ -20,7 +20,7 @@ from streamlog.v1.error_pb2 import Error
 
 
 class LeaderPartitionAnswer(Protocol):
-    """A leader's protobuf answer for one partition."""
+    """The entry for one partition in a leader's protobuf response, with its ids and optional error."""
 
     topic_id: int
     partition: int
@@ -51,10 +51,11 @@ class LeaderRouter:
         ask: CallLeader[QuestionT, AnswerT],
         within_ms: float | None = None,
     ) -> dict[PartitionId, AnswerT]:
-        """Return an answer for each partition, or with `within_ms` those that arrive in time.
+        """Send each partition's query to its leader with `ask`, and return the answers by partition.
 
-        The request must be idempotent. A non-retriable error is raised at once. Without
-        `within_ms`, the last error is raised after the total timeout.
+        Failed queries are retried, so they must be idempotent. A non-retriable error is raised at once.
+        With `within_ms`, the answers that arrived in that time are returned. Without it, the last error
+        is raised after the total timeout.
         """
         total_timeout_ms = (
             self._metadata.policy.total_timeout_ms if within_ms is None else within_ms
@@ -98,7 +99,10 @@ class LeaderRouter:
         found: dict[PartitionId, AnswerT],
         total_timeout_ms: float,
     ) -> ClientError | None:
-        """Ask one leader. Return a retriable error, and raise any other."""
+        """Send one leader the queries for its partitions, and add the answers to `found`.
+
+        A retriable error is returned, and any other error is raised.
+        """
         timeout_ms = min(self._metadata.policy.request_timeout_ms, total_timeout_ms)
         connection = self._metadata.connections.to(address)
         try:

@@ -73,7 +73,10 @@ class _TokenCache:
         return f"Bearer {token}"
 
     def on_token_refused(self, attempt: _TokenAttempt) -> None:
-        """Expire the token of this attempt, because a node has refused it."""
+        """Expire the cached token after a node has refused it, unless a newer one has replaced it.
+
+        `attempt` is the task that fetched the refused token.
+        """
         if attempt is self._attempt:
             self._renew_at_ms = -math.inf
 
@@ -90,7 +93,10 @@ def _as_not_sent(error: TransportError) -> NotSent:
 
 
 def _authorization(attempt: _TokenAttempt) -> str:
-    """Return the result of a finished attempt. Raises NotSent."""
+    """Return the `authorization` header from a finished task that fetched a token.
+
+    Raises NotSent if the task failed or was cancelled.
+    """
     if attempt.cancelled():
         raise NotSent(CANCELLED, _CANCELLED_TEXT)
     outcome = attempt.result()
@@ -215,7 +221,10 @@ class _AuthenticatedChannel:
 
 
 class LoginConnector:
-    """Adds a login to the environment's channels. Raises ValueError for an unusable secret file."""
+    """Wraps a connector so that every call on its channels carries a bearer token.
+
+    The constructor raises ValueError if the file with the password or the token is unusable.
+    """
 
     def __init__(self, environment: Environment, security: Security) -> None:
         self._connector = environment.connector

@@ -28,9 +28,10 @@ ResultT = TypeVar("ResultT")
 
 
 class NodeWatch:
-    """Watches one node for as long as calls or streams wait for it.
+    """Detects that a node is frozen or cut off, and fails the calls and streams that wait for it.
 
-    `ping` pings the node. `is_reported_down` asks another node about it. Neither may raise.
+    `ping` returns whether the node responds. `is_reported_down` returns whether another node has lost
+    contact with it. Neither function may raise.
     """
 
     def __init__(
@@ -77,7 +78,7 @@ class NodeWatch:
                 self._check_task.cancel()
 
     async def close(self) -> None:
-        """Stop the timer and a check that is running."""
+        """Stop the timer, and cancel any running check of whether the node is down."""
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None

@@ -74,7 +74,10 @@ class OffsetLookup:
     async def find_offsets(
         self, partitions: Sequence[PartitionId], position: OffsetTarget
     ) -> list[OffsetAtTime]:
-        """Return the offsets in the order of `partitions`. Raises as `LeaderRouter.each` does."""
+        """Look up the earliest offset, the latest offset or the offset at a time in each partition.
+
+        The results are in the order of `partitions`. Raises ClientError.
+        """
         return list(map(_offset_at_time, await self.list_offsets(partitions, position)))
 
     async def list_offsets(

@@ -56,11 +56,11 @@ class SuspendableChannel(Protocol):
         ...
 
     async def suspend(self, within_s: float) -> None:
-        """Hold new calls, and end all running ones."""
+        """End all running calls before a fork, and make new calls wait until `resume`."""
         ...
 
     def resume(self) -> None:
-        """Let the held calls continue."""
+        """Let the calls that waited during the fork continue."""
         ...
 
 
@@ -98,7 +98,7 @@ class ForkGuard:
             )
 
     def before(self) -> None:
-        """Suspend the channels. This runs in the thread that forks."""
+        """Close the gRPC channels just before a fork. This runs in the thread that forks."""
         with self._lock:
             self._is_forking = True
             channels = list(self._channels)
@@ -168,7 +168,10 @@ def _runs_in_other_thread(loop: asyncio.AbstractEventLoop) -> bool:
 
 
 def wait_for_grpc_shutdown() -> None:
-    """Wait briefly for gRPC's threads to end after clients closed. Other code may keep them."""
+    """Wait briefly for gRPC's threads to end after the clients have closed.
+
+    They may never end, because other code in the process may use gRPC too.
+    """
     pause = threading.Event()
     for look in range(round(END_TIMEOUT_S / POLL_INTERVAL_S)):
         if not _is_grpc_running():

@@ -57,7 +57,10 @@ class PemContents:
 
 
 class TlsFiles:
-    """The last valid contents of the TLS files. Raises ValueError if they are invalid at first."""
+    """A client's CA, certificate and key files, whose contents are reloaded when they change.
+
+    The constructor raises ValueError for invalid files. Later, the last valid contents stay in use.
+    """
 
     def __init__(
         self, ca_file: File | None, cert_file: File | None = None, key_file: File | None = None
@@ -70,7 +73,10 @@ class TlsFiles:
         self._last_read_s = time.monotonic()
 
     async def refresh(self) -> None:
-        """Read the files again if that is due. Half-replaced files are left for the next time."""
+        """Reload the TLS files, at most once per `REREAD_INTERVAL_MS`.
+
+        If they are invalid, as while they are being replaced, the old contents stay in use.
+        """
         if time.monotonic() - self._last_read_s >= REREAD_INTERVAL_MS / 1_000:
             self._last_read_s = time.monotonic()
             await run_in_daemon_thread(self._reload)

@@ -495,7 +495,7 @@ class Consumer(ConsumerGroupMethods):
     async def _wait_and_take(
         self, timeout_ms: Milliseconds | None, take: Callable[[], TakenT | None]
     ) -> TakenT | None:
-        """Return the first result of `take` that is not None, or None after the timeout."""
+        """Call `take` now and whenever data arrives, until it returns records. Return None on timeout."""
         timeout_ms = as_ms(timeout_ms)
         if timeout_ms is not None and not isinstance(timeout_ms, _NUMBER_TYPES):
             check_range("timeout_ms", timeout_ms, -inf, inf, none=True)
@@ -524,7 +524,7 @@ class Consumer(ConsumerGroupMethods):
         return taken
 
     def _check_assigned(self) -> None:
-        """Raise WrongUse if an unlimited wait could never return a record."""
+        """Raise WrongUse if a read would wait forever, because nothing is assigned or subscribed."""
         if (self._group is None or not self._group.is_member) and self._start_resolver.is_empty:
             raise WrongUse(
                 "the consumer would wait forever: nothing is assigned to it; call assign, or"
@@ -532,7 +532,7 @@ class Consumer(ConsumerGroupMethods):
             )
 
     async def _prepare_to_read(self) -> None:
-        """Mark earlier records as processed, and find start offsets, before records are taken."""
+        """Before a read, mark the records returned so far as processed, and find start offsets."""
         self._check_usable()
         if self._group is not None:
             self._group.before_read()
@@ -542,11 +542,11 @@ class Consumer(ConsumerGroupMethods):
 
 
 def prepare_bounded_read(consumer: Consumer) -> OpenTransactionWatch:
-    """Prepare a consumer for a reader that stops at end offsets. This is not for applications.
+    """Set a consumer up for reading only up to fixed end offsets. Applications do not call this.
 
-    A poll then also returns when a position has passed offsets without records, because the reader
-    may have reached its end. Only the reader knows which partitions it still waits for, so it reports
-    them to the returned `OpenTransactionWatch`.
+    From now on, a poll also returns when it has skipped offsets that have no records, because an end
+    offset may be among them. After each poll, the caller must report its unfinished partitions to the
+    returned object, which logs those that an open transaction blocks.
     """
     consumer._returns_at_gaps = True  # noqa: SLF001 - a method would be part of the public API
     return consumer._transaction_watch  # noqa: SLF001

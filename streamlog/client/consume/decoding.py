@@ -71,7 +71,10 @@ def codec_of(batch: RecordBatch) -> int:
 
 
 def delta_base_of(batch: RecordBatch) -> compiled.DeltaBase:
-    """Return the fields of the batch's header that the compiled codec needs."""
+    """Return the base offset and timestamp to which a batch's records add their deltas.
+
+    The third value says whether all records have that same timestamp. The C codec takes this tuple.
+    """
     if batch.format_and_flags & APPEND_TIME:
         return batch.base_offset, batch.max_timestamp_ms, True
     return batch.base_offset, batch.first_timestamp_ms, False
@@ -178,12 +181,11 @@ def parse_records(batch: RecordBatch, topic: str, serialized: bytes) -> list[Con
 
 
 def _has_no_headers(serialized: bytes, records: Sequence[Record]) -> bool:
-    """Return True if it is certain that no record has a header.
+    """Return True if a quick scan of the serialized RecordSet proves that no record has a header.
 
-    Otherwise each record must be checked, which takes a fifth of the decoding time. A header begins
-    with the byte 0x1A. Among records that are numbered from 0 without gaps, one has that byte as
-    its offset delta (26), and from 3,328 on two-byte deltas contain it too. If the byte occurs no
-    more often than that, it begins no header.
+    Checking each record instead would take a fifth of the decoding time. A header begins with the byte
+    0x1A. That byte also encodes the offset delta 26, and occurs in two-byte deltas from 3,328 on. So a
+    smaller batch has no headers if the byte occurs only as that one delta.
     """
     if len(records) > 26 * 128:
         return False

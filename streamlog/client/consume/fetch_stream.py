@@ -55,11 +55,11 @@ class FetchRefusal(NamedTuple):
 
 @dataclass(slots=True, eq=False)
 class PartitionFetch:
-    """The fetch state of one partition.
+    """A consumer's fetch state for one partition: its position, its stream, and any errors.
 
-    Invariant: no two requests on a stream have the same `session_epoch`. This identifies responses
-    to an older request, even if the partition was removed and added again with a new state.
-    `generation` grows when the position is moved, so that earlier responses are dropped.
+    Invariant: no two requests on a stream have the same `session_epoch`. So a response to an older
+    request is recognized, even if the partition was removed and added again. `generation` grows when the
+    position is moved, so that responses that are already queued are dropped.
     """
 
     topic: str
@@ -89,7 +89,7 @@ class PartitionFetch:
 
 
 class FetchOwner(Protocol):
-    """The events that a `FetchStream` reports to its owner."""
+    """The callbacks through which a `FetchStream` reports responses and failures to the `Fetcher`."""
 
     def on_response(
         self, call: FetchCall, state: PartitionFetch, response: FetchResponse, size_bytes: int
@@ -117,13 +117,16 @@ class FetchCall:
         self._owed_bytes = credit_bytes
 
     def return_credit(self, size_bytes: int) -> None:
-        """Return the credit of a response that was taken or dropped."""
+        """Note that a response has left the client's buffer, so the node may send as many bytes again."""
         self._owed_bytes += size_bytes
         if self._owed_bytes * CREDIT_RETURN_DIVISOR >= self._credit_bytes and not self.is_lost:
             self._wake.set()
 
     def take_credit(self) -> int:
-        """Return the credit to grant now, or 0 if it is too little to be worth a message."""
+        """Return the bytes of flow-control credit to send to the node now, and reset that count.
+
+        Return 0 while the amount is too small to be worth a message.
+        """
         if self._owed_bytes * CREDIT_RETURN_DIVISOR < self._credit_bytes:
             return 0
         owed = self._owed_bytes
@@ -132,7 +135,7 @@ class FetchCall:
 
 
 class FetchStream:
-    """Fetches partitions from one node, and opens a call whenever one is needed."""
+    """Fetches partitions from one node over a gRPC Fetch call, which it opens or reopens on demand."""
 
     def __init__(self, connection: NodeConnection, owner: FetchOwner, policy: FetchPolicy) -> None:
         self.address = connection.address
@@ -149,7 +152,7 @@ class FetchStream:
         self._tasks.start(self._send_loop())
 
     def add(self, state: PartitionFetch) -> None:
-        """Fetch a partition from its `fetch_offset`, or move it there if it is already fetched."""
+        """Ask the node for a partition from its `fetch_offset`, replacing any earlier request for it."""
         key = (state.topic_id, state.partition)
         self._session_epochs += 1
         state.session_epoch = self._session_epochs

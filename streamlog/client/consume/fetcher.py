@@ -58,7 +58,7 @@ OnOutOfRange = Callable[[PartitionFetch, OffsetOutOfRange], None]
 
 @dataclass(slots=True)
 class _QueuedResponse:
-    """A response that waits to be taken."""
+    """A fetch response whose batches the consumer has not all read yet."""
 
     state: PartitionFetch
     generation: int
@@ -69,7 +69,10 @@ class _QueuedResponse:
 
 
 class Fetcher:
-    """Routes partitions to fetch streams, and queues their responses. It is a `FetchOwner`."""
+    """Fetches a consumer's partitions from their leaders, and queues the responses until they are read.
+
+    It keeps one `FetchStream` per node, and implements `FetchOwner` for them.
+    """
 
     def __init__(
         self,
@@ -100,7 +103,7 @@ class Fetcher:
         self._closed = False
 
     def start(self) -> None:
-        """Keep the metadata fresh from now on."""
+        """Start the background task that refreshes the cluster's metadata."""
         self._metadata.on_change(self._on_metadata)
         self._tasks.start(self._metadata.keep_fresh())
 
@@ -156,7 +159,7 @@ class Fetcher:
             self._route(state)
 
     def detach(self, state: PartitionFetch) -> None:
-        """Stop fetching a partition, and drop its responses."""
+        """Stop fetching a partition and drop its queued responses, but keep its position."""
         self._deleted_partitions.pop(state, None)
         state.generation += 1
         self._cancel_retry(state)
@@ -206,7 +209,7 @@ class Fetcher:
         return None
 
     def advance_past_batch(self) -> None:
-        """Advance past the current batch."""
+        """Move the partition's position past the batch that `peek_batch` returned."""
         fetched = self._responses[0]
         batch = fetched.response.batches[fetched.next_batch]
         fetched.next_batch += 1
@@ -223,7 +226,7 @@ class Fetcher:
         return self._states.get(pair) in self._deleted_partitions
 
     def _topic_deleted_error(self, state: PartitionFetch, error: TopicUnknown) -> TopicUnknown:
-        """Add the topic's name to the error, because the node knows only its id."""
+        """Build the error for a deleted topic with its name, because the node's error has only its id."""
         self._metadata.request_refresh()
         known = self._metadata.known_topic(state.topic)
         is_new = known is not None and known.topic_id != state.topic_id
@@ -242,7 +245,10 @@ class Fetcher:
         self._arrived.set()
 
     def denied(self, topic: str, error: ClientError) -> None:
-        """Report a denied topic at once, and then periodically while the denial lasts."""
+        """Queue a login or permission error about a topic for the application.
+
+        While the denial lasts, the error is repeated at most once per `total_timeout_ms`.
+        """
         now_ms = self._metadata.environment.clock.monotonic_ms()
         denial = self._denials.get(topic)
         if denial is None or now_ms - denial[0] >= self._metadata.policy.total_timeout_ms:
@@ -252,7 +258,7 @@ class Fetcher:
             self.report_error(error)
 
     def forget_denial(self, topic: str) -> None:
-        """Withdraw a topic's denial, because it has ended or no longer matters."""
+        """Discard a topic's queued permission error, because access is back or the assignment changed."""
         denial = self._denials.pop(topic, None)
         if denial is not None and denial[1] in self._errors:
             self._errors.remove(denial[1])
@@ -263,7 +269,7 @@ class Fetcher:
         await self._arrived.wait()
 
     def wake(self) -> None:
-        """End the wait in `wait_for_arrival`, because something else has changed."""
+        """Wake a reader in `wait_for_arrival` without a new response, so that it checks again."""
         self._arrived.set()
 
     def _drop_first_response(self) -> None:
@@ -308,7 +314,10 @@ class Fetcher:
         state.blocked = loop.call_later(wait_ms / 1_000, self._route, state)
 
     def _on_metadata(self) -> None:
-        """Report a denied metadata request for partitions that have no leader to report it."""
+        """After a metadata refresh, report any access error for the partitions that wait to be retried.
+
+        Such a partition has no stream to a leader, which would otherwise report the error.
+        """
         for state in self._states.values():
             if state.blocked is not None and (denial := self._metadata.access_error(state.topic)):
                 self.denied(state.topic, denial)
@@ -365,7 +374,10 @@ class Fetcher:
             self.fail_partition(state, error)
 
     def _warn_if_lasting(self, state: PartitionFetch, error: ClientError) -> None:
-        """Log a retriable error once if it persists, so that it does not look like an idle topic."""
+        """Log one warning if a partition's fetches keep failing with retriable errors.
+
+        Without the warning, the failure would look like a topic that has no new records.
+        """
         now_ms = self._metadata.environment.clock.monotonic_ms()
         since_ms = state.refusal.since_ms if state.refusal else now_ms
         state.refusal = FetchRefusal(since_ms, error)
@@ -375,9 +387,10 @@ class Fetcher:
             LOG.warning("fetch_keeps_failing", extra={**where, "error": str(error)})
 
     def _on_damaged_data(self, state: PartitionFetch, error: DataCorrupt) -> None:
-        """Retry a damaged position, and report it if the damage lasts.
+        """Retry a fetch after the leader has reported corrupt data at the partition's position.
 
-        Most damage is repaired within seconds. Lasting damage must not look like an idle topic.
+        A node repairs most damage within seconds. If the damage lasts for `total_timeout_ms`, queue an
+        error for the application, which would otherwise think that there are no new records.
         """
         now_ms = self._metadata.environment.clock.monotonic_ms()
         if state.damaged_since_ms is None:
@@ -391,7 +404,7 @@ class Fetcher:
         self._route_later(state, error.retry_after_ms)
 
     def on_stream_lost(self, states: Sequence[PartitionFetch], error: ClientError) -> None:
-        """Route partitions again after their connection broke."""
+        """Schedule new fetches for the partitions whose stream to a node has broken."""
         for state in states:
             state.follower_address = ""
             if is_access_error(error):
@@ -400,6 +413,6 @@ class Fetcher:
                 self._route_later(state, error.retry_after_ms)
 
     def on_defect(self, error: BaseException) -> None:
-        """Fail all readers, because a task has died."""
+        """Make every read raise ClientDefect, because a background task of the consumer has crashed."""
         self._fatal_error = self._fatal_error or client_defect_error("consumer", error)
         self._arrived.set()

@@ -17,7 +17,10 @@ LOOKUP_TIMEOUT_MS: Final = 1_000
 
 
 class OpenTransactionWatch:
-    """Logs `reading_awaits_transaction` once for each position that an open transaction blocks."""
+    """Logs a warning when a read up to fixed end offsets stalls behind an open transaction.
+
+    The event is `reading_awaits_transaction`. It is logged once per stall.
+    """
 
     def __init__(self, placement: StartOffsetResolver, clock: ClientClock) -> None:
         self._placement = placement
@@ -26,7 +29,10 @@ class OpenTransactionWatch:
         self._check_at_ms: float | None = None
 
     async def note_unfinished(self, pairs: Iterable[TopicPartition]) -> None:
-        """Note that these partitions have not reached their ends. Call this after every poll."""
+        """Log a warning if an open transaction keeps these partitions from their end offsets.
+
+        Call this after every poll. The leaders are asked only when no position has moved for a while.
+        """
         states = ((pair, self._placement.fetcher.state_of(pair)) for pair in pairs)
         positions = {pair: state.fetch_offset for pair, state in states if state is not None}
         now_ms = self._clock.monotonic_ms()

@@ -78,9 +78,10 @@ async def find_last_records_start(
 async def _count_records(
     consumer: Consumer, ranges: Bounds, wanted: Mapping[TopicPartition, int]
 ) -> dict[TopicPartition, tuple[int, deque[int]]]:
-    """Read an offset range of each partition, and count its records.
+    """Read an offset range of each partition, and return how many records the range has.
 
-    If a range may hold more records than are wanted, also return the offsets of the last wanted ones.
+    Each count comes with the offsets of the range's last `wanted[partition]` records. Those offsets are
+    left out if the range is too short to hold more records than that.
     """
     found = {
         pair: (0, deque[int](maxlen=wanted[pair] if high - low > wanted[pair] else 0))

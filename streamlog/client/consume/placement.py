@@ -39,7 +39,7 @@ from streamlog.model.errors import FAILED_PRECONDITION
 
 
 class StartOffsetResolver:
-    """Turns assigned partitions into the start offsets that the fetcher needs."""
+    """Tracks a consumer's assigned partitions, and finds the offset at which to start fetching each."""
 
     fetcher: Fetcher
     """The fetcher. It is set once, right after both objects are created."""
@@ -105,7 +105,10 @@ class StartOffsetResolver:
         return self.fetcher.is_empty and not self._unresolved_starts
 
     def default_start(self) -> StartPosition:
-        """Return the start for a partition without a position. Raises PositionUnknown."""
+        """Return the `no_position` policy, which says where a partition without an offset starts.
+
+        Raises PositionUnknown if the policy is "error".
+        """
         if self._policies.no_position == "error":
             raise PositionUnknown(
                 "no start was named, and the policy no_position is 'error'",
@@ -114,7 +117,7 @@ class StartOffsetResolver:
         return self._policies.no_position
 
     def assign(self, pairs: Sequence[TopicPartition], start: StartPosition | None) -> None:
-        """Replace the assignment. Raises PositionUnknown."""
+        """Replace the consumer's partitions. New ones begin at `start`. Raises PositionUnknown."""
         allowed = (
             "earliest",
             "latest",
@@ -148,31 +151,38 @@ class StartOffsetResolver:
     # Changes by the consumer group.
 
     def add_held(self, pair: TopicPartition, start: GroupStart) -> None:
-        """Add a held partition, which starts where the consumer group says once it is released."""
+        """Add a partition that the consumer group has assigned, but do not read it before `release`.
+
+        `start` is where the consumer group says that reading begins.
+        """
         self._unresolved_starts[pair] = self._from_group_start(start)
         self._held_by_group[pair] = None
 
     def _from_group_start(self, start: GroupStart) -> StartPosition:
-        """Convert the consumer group's start of a partition to a `StartPosition`.
+        """Convert the start that a consumer group has for a partition to a `StartPosition`.
 
-        The result "committed" means that `no_position` must decide. With the policy "error", a partition
-        younger than the consumer group is an error too.
+        Return the placeholder "committed" if the `no_position` policy must decide. That is so if the
+        group has no start. It is also so for a partition younger than the group if the policy is
+        "error".
         """
         if start is None or (start == "earliest" and self._policies.no_position == "error"):
             return "committed"
         return start
 
     def hold(self, pair: TopicPartition) -> None:
-        """Return no records of a partition until it is released or removed."""
+        """Pause a partition on behalf of the consumer group, until `release` or `remove`.
+
+        The application's own `resume` does not end this pause.
+        """
         self._held_by_group[pair] = None
         state = self.fetcher.state_of(pair)
         if state is not None:
             self.fetcher.pause(state)
 
     def release(self, pair: TopicPartition) -> None:
-        """Allow a held partition to be read.
+        """End the consumer group's pause of a partition, so that it can be read.
 
-        Raises PositionUnknown if it has no start, and the partition then waits for a `seek`.
+        Raises PositionUnknown if the partition has no start position. It then waits for a `seek`.
         """
         self._held_by_group.pop(pair, None)
         self.start_needed.set()
@@ -203,7 +213,10 @@ class StartOffsetResolver:
 
     @property
     def unresolved_partitions(self) -> list[TopicPartition]:
-        """The readable partitions without a start offset, except those that wait for a `seek`."""
+        """The assigned partitions whose start offset must be looked up now.
+
+        Partitions that the consumer group has paused, or that wait for a `seek`, are left out.
+        """
         return [
             pair
             for pair, start in self._unresolved_starts.items()
@@ -250,7 +263,10 @@ class StartOffsetResolver:
         return state
 
     async def resolve_permitted_starts(self) -> None:
-        """Find start offsets as `place` does, but let no denied topic delay the others."""
+        """Find the start offsets of new partitions, skipping the topics that the user may not read.
+
+        The permission errors are queued for the application, and those topics are retried after a pause.
+        """
         if not self._unresolved_starts or self._denied_timer is not None:
             return
         try:
@@ -272,10 +288,9 @@ class StartOffsetResolver:
         self.fetcher.wake()
 
     async def place(self, topic_ids: Mapping[TopicPartition, int] | None = None) -> None:
-        """Find the start offset of every new partition, and pass it to the fetcher.
+        """Find the start offset of every new partition, and begin to fetch the partition from there.
 
-        With `topic_ids`, place only those partitions, and only if their topics still have these
-        ids.
+        With `topic_ids`, handle only those partitions, and only if their topics still have these ids.
         """
         if not self._unresolved_starts:
             return
@@ -312,10 +327,10 @@ class StartOffsetResolver:
     async def _commit_chosen_starts(
         self, start: StartPosition, offsets: Mapping[TopicPartition, int]
     ) -> None:
-        """Commit the offsets that a policy chose.
+        """Commit the start offsets that a policy such as "latest" chose, for later owners to reuse.
 
-        "earliest" is safe to apply again later, so it is committed only to replace an invalid
-        offset.
+        Applying "earliest" again skips no records, so its offsets are committed only to replace an offset
+        that was out of range.
         """
         fresh = {
             pair: offset
@@ -332,7 +347,10 @@ class StartOffsetResolver:
     async def _pending_starts(
         self, topic_ids: Mapping[TopicPartition, int] | None
     ) -> dict[TopicPartition, StartPosition]:
-        """Return the start of each wanted partition, after looking up committed offsets."""
+        """Return the start position of each partition that has no offset yet, fetching committed offsets.
+
+        With `topic_ids`, only the partitions that it lists are included.
+        """
         starts = {
             pair: start
             for pair, start in self._unresolved_starts.items()
@@ -354,7 +372,10 @@ class StartOffsetResolver:
     async def offsets(
         self, pairs: Sequence[TopicPartition], position: OffsetTarget
     ) -> dict[TopicPartition, OffsetAtTime]:
-        """Look up a position in partitions. Raises TopicUnknown, ValueError or ConnectionLost."""
+        """Look up the earliest offset, the latest offset or the offset at a time in each partition.
+
+        Raises TopicUnknown, ValueError or ConnectionLost.
+        """
         ids = await self._metadata.partition_ids(pairs)
         found = await self._lookup.find_offsets(list(ids.values()), position)
         return dict(zip(ids, found, strict=True))
@@ -368,7 +389,7 @@ class StartOffsetResolver:
         return {pair: found[each] for pair, each in ids.items() if each in found}
 
     def on_out_of_range(self, state: PartitionFetch, error: OffsetOutOfRange) -> None:
-        """Apply the policy to a position that is outside the leader's log."""
+        """Handle an OffsetOutOfRange from a fetch, as the `below_start` or `above_end` policy says."""
         error = _with_partition_name(state, error)
         try:
             first = int(error.metadata["log_start_offset"])

@@ -244,7 +244,7 @@ class ConsumerPositionMethods:
             self._start_resolver.resume(pair)
 
     def _check_and_end_iteration(self) -> None:
-        """Check that the consumer is usable, and end any iteration, before a position is used."""
+        """Check that the consumer is usable, and end any record iterator so that positions are exact."""
         self._check_usable()
         self._source.end_iteration()
 

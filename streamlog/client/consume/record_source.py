@@ -40,18 +40,18 @@ Deserializer = Callable[[bytes], Any]
 
 
 class DeliveryGate(Protocol):
-    """Decides whether records may be returned, and tracks the partitions that they came from."""
+    """Lets a consumer group hold back a consumer's records, and see which ones the application got."""
 
     def is_open(self) -> bool:
-        """Return whether records may be returned now."""
+        """Return whether the consumer may return records to the application now."""
         ...
 
     def on_records_returned(self, pair: TopicPartition) -> None:
-        """Note that records of this partition were returned, or are being iterated over."""
+        """Note that the application has received records of this partition, or an iterator over them."""
         ...
 
     def on_iteration_ended(self, pair: TopicPartition, in_hand_from: int) -> None:
-        """Note that an iteration has ended, and that its last record had the offset `in_hand_from`."""
+        """Note that the application stopped iterating over a batch at the offset `in_hand_from`."""
         ...
 
 
@@ -101,7 +101,10 @@ class RecordSource:
         return self._take_raw_and_deserialized(limit)[1]
 
     def iterate(self) -> Iterator[ConsumerRecord] | None:
-        """Return an iterator over the next batch, or None. Any other read ends it early."""
+        """Return an iterator over the next batch's records, or None if no batch has arrived.
+
+        The next read from this source ends the iterator, and returns the records that were left in it.
+        """
         raw, batch = self._take_raw_and_deserialized(None)
         if raw is None or batch is None:
             return None
@@ -142,7 +145,7 @@ class RecordSource:
     # The state of the current iteration.
 
     def position_of(self, pair: TopicPartition) -> int | None:
-        """Return the offset after the last record returned, or None if it is not being read."""
+        """Return the offset of a partition's next record, or None if the partition is not fetched."""
         state = self._fetcher.state_of(pair)
         if state is None:
             return None
@@ -154,7 +157,10 @@ class RecordSource:
         return state.position
 
     def last_iterated_offset(self, pair: TopicPartition) -> int | None:
-        """Return the offset last taken in the current iteration, if it is over this partition."""
+        """Return the offset of the last record that the application took from the current iterator.
+
+        Return None if it has taken none, or if the iterator is over another partition.
+        """
         if self._iteration is None:
             return None
         batch, iterator = self._iteration
@@ -169,7 +175,7 @@ class RecordSource:
         return 0 if self._iteration is None else length_hint(self._iteration[1])
 
     def drop_leftovers(self, pair: TopicPartition) -> None:
-        """Drop the decoded records that are kept for this partition."""
+        """Discard this partition's records that were decoded but not yet returned to the application."""
         if self._leftover_batch is not None and pair == (
             self._leftover_batch.topic,
             self._leftover_batch.partition,
@@ -179,7 +185,10 @@ class RecordSource:
     def _take_raw_and_deserialized(
         self, limit: int | None
     ) -> tuple[ConsumerBatch | None, ConsumerBatch | None]:
-        """Return the next batch as it was stored, and as far as it could be deserialized."""
+        """Return the next batch twice: with keys and values as bytes, and deserialized.
+
+        The deserialized batch ends before the first record that fails. Both are None if nothing is ready.
+        """
         self.end_iteration()
         gate = self.gate
         if gate is not None and not gate.is_open():
@@ -206,7 +215,7 @@ class RecordSource:
     def _prefix_with_schemas(
         self, batch: ConsumerBatch, schemas: SchemaPrefetcher
     ) -> ConsumerBatch:
-        """Return the first records whose schemas have arrived, and put the others back."""
+        """Return a batch's leading records whose schemas are cached. Keep the rest for a later read."""
         try:
             count = schemas.ready(batch.records)
         except BaseException:
@@ -232,12 +241,12 @@ class RecordSource:
         return None
 
     def _take_prefix(self, batch: ConsumerBatch, count: int) -> ConsumerBatch:
-        """Return the first `count` records, and put the others back."""
+        """Return the first `count` records of a batch, and keep the rest for the next read."""
         self._put_back(batch._replace(records=batch.records[count:]))
         return batch._replace(records=batch.records[:count])
 
     def _put_back(self, batch: ConsumerBatch) -> None:
-        """Keep records for the next read, in front of those that are already kept."""
+        """Keep decoded records for the next read to return first, and rewind the position to them."""
         pair = TopicPartition(batch.topic, batch.partition)
         if self._leftover_batch is not None:
             assert pair == (self._leftover_batch.topic, self._leftover_batch.partition)
@@ -283,7 +292,7 @@ class RecordSource:
         return tuple.__new__(ConsumerRecord, fields)
 
     def _deserialize_batch(self, batch: ConsumerBatch) -> ConsumerBatch:
-        """Deserialize the records up to the first that fails, and put the rest back."""
+        """Deserialize a batch's records up to the first failure. Keep the rest for the next read."""
         records: list[ConsumerRecord] = []
         try:
             for record in batch.records:

@@ -26,7 +26,7 @@ RETRY_S: Final = 1.0
 
 
 class SchemaFetchingDeserializer(Protocol):
-    """The part of the schema registry's deserializer that a consumer needs."""
+    """The methods of `SchemaDeserializer` with which a consumer fetches missing schemas in advance."""
 
     def _lacks_schema(self, header: bytes) -> bool: ...
     async def _fetch_schema(self, header: bytes) -> None: ...
@@ -41,7 +41,11 @@ class SchemaPrefetcher:
         of_value: SchemaFetchingDeserializer | None,
         wake: Callable[[], None],
     ) -> None:
-        """Take the deserializers of keys and values, and a function to call when a fetch has ended."""
+        """Prefetch for the key deserializer `of_key` and the value deserializer `of_value`.
+
+        `wake` is called whenever a schema fetch ends, so that the consumer tries the waiting records
+        again.
+        """
         parts = {"key": of_key, "value": of_value}
         self._deserializers = [(attrgetter(name), each) for name, each in parts.items() if each]
         self._wake = wake
@@ -54,9 +58,9 @@ class SchemaPrefetcher:
         self._error: ClientError | None = None
 
     def ready(self, records: Sequence[ConsumerRecord]) -> int:
-        """Return how many of the first records can be deserialized. If none can, begin a fetch.
+        """Count the leading records whose schemas are cached. If none are, fetch the missing schema.
 
-        Raises the ClientError of the last fetch once, if the first record still needs that schema.
+        If the previous fetch of that same schema failed, raise its ClientError once instead.
         """
         count = len(records)
         for part_of, deserializer in self._deserializers:
@@ -69,7 +73,7 @@ class SchemaPrefetcher:
         return count
 
     async def close(self) -> None:
-        """End a fetch that is running."""
+        """Cancel the running schema fetch, if there is one."""
         await self._tasks.close()
 
     def _start_fetch(

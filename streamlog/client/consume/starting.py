@@ -55,7 +55,10 @@ class PositionReset:
 
 @dataclass(frozen=True, slots=True)
 class PositionPolicies:
-    """A consumer's three position policies. Raises ValueError for an unknown policy."""
+    """Where a consumer continues if it has no position, or one before or after the partition's log.
+
+    The constructor raises ValueError for an unknown policy.
+    """
 
     no_position: ResetPolicy
     below_start: ResetPolicy
@@ -75,7 +78,10 @@ class PositionPolicies:
     def for_offset(
         self, offset: int, start: int
     ) -> tuple[ResetPolicy, Literal["below_start", "above_end"]]:
-        """Return the policy, and its name, for an offset outside a log that begins at `start`."""
+        """Return the policy for an out-of-range offset, with its name: "below_start" or "above_end".
+
+        `start` is the first offset of the partition's log.
+        """
         if offset < start:
             return self.below_start, "below_start"
         return self.above_end, "above_end"

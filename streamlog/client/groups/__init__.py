@@ -9,12 +9,12 @@ Each part calls only the parts below it:
             committing          decides what is committed
               member, progress, commits   track what is owned, processed and pending
 
-A lower part signals upwards through an `asyncio.Event`. `Commits.send_needed` means that there may be
-something to send. `ConsumerProgress.advanced` means that the application has finished its current records.
-`StartOffsetResolver.start_needed` means that a partition may need a start offset.
+A lower part signals upwards through an `asyncio.Event`. `OffsetCommitQueue.send_needed` means that there
+may be something to send. `ConsumerProgress.advanced` means that the application has finished its current
+records. `StartOffsetResolver.start_needed` means that a partition may need a start offset.
 
-A record is "in hand" from when it is returned to the application until the application asks for
-more or commits it. It is "done" afterwards.
+A record is "in hand", or "in process", from when it is returned to the application until the
+application asks for more or commits it. It is "done" afterwards.
 
 | Module | Purpose |
 |---|---|
@@ -31,7 +31,7 @@ more or commits it. It is "done" afterwards.
 | `member` | Tracks the owned partitions, their epochs and the session (no I/O). |
 | `slow_records` | Reports slow records in heartbeats. |
 | `committed_offsets` | Fetches and stores committed offsets with unary calls. |
-| `coordinator_calls` | Finds a consumer group's coordinator and calls it. |
+| `coordinator_calls` | Finds the coordinator of a consumer group or a transactional id, and calls it. |
 | `worker` | Runs handlers concurrently, in order per key, and commits what is done. |
 | `worker_lanes` | Decides which record may be handled next. |
 | `worker_progress` | Decides how far a partition may be committed. |

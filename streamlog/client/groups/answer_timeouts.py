@@ -13,7 +13,7 @@ AnswerT = TypeVar("AnswerT")
 
 
 class CommitTimeouts:
-    """Awaits futures for at most `timeout_ms` each."""
+    """Limits the wait for each offset commit's answer to `timeout_ms`, with one timer for all commits."""
 
     def __init__(self, timeout_ms: float) -> None:
         self.timeout_ms = timeout_ms

@@ -215,14 +215,14 @@ class ConsumerGroupMethods(ConsumerPositionMethods):
             self._group.take_back(record)
 
     async def _offsets_for_transaction(self, offsets: OffsetsToCommit | None) -> TransactionOffsets:
-        """Return the offsets that `Transaction.commit_offsets` must stage for this consumer."""
+        """Return this consumer's offsets for `Transaction.commit_offsets` to add to a transaction."""
         self._check_usable()
         return await self._require_group("commit_offsets").committer.offsets_for_transaction(
             _checked_offsets(offsets)
         )
 
     def _require_group(self, what: str) -> ConsumerGroup:
-        """Return the consumer group, or raise WrongUse for the operation `what` if there is none."""
+        """Return the consumer's `ConsumerGroup`, or raise a WrongUse that names the method `what`."""
         if self._group is None:
             raise WrongUse(f"{what}: the consumer has no group; make it with group=...")
         return self._group

@@ -8,7 +8,7 @@ A commit is safe to retry, on this stream or the next. It names the epoch of its
 refused once that epoch is over.
 
 Invariants:
-- At most WAITING_MAX commits wait. One more raises BufferFull.
+- At most `WAITING_COMMITS_MAX` commits wait. One more raises BufferFull.
 - Every requester of a commit is notified of its outcome exactly once.
 """
 
@@ -44,7 +44,7 @@ OnOutcome = Callable[[ClientError | None], None]
 
 @dataclass(slots=True, eq=False)
 class PendingCommit:
-    """One offset commit under one member epoch, with the callbacks that receive its outcome."""
+    """An offset commit that is queued or in flight, with the callbacks that will receive its outcome."""
 
     epoch: int
     offsets: dict[PartitionId, OffsetAndMetadata]
@@ -66,7 +66,7 @@ class PendingCommit:
         ]
 
     def end(self, error: ClientError | None) -> None:
-        """Report the outcome to all callbacks."""
+        """Call the commit's callbacks with its error, or with None if it succeeded."""
         callbacks = self.callbacks
         self.callbacks = []
         for callback in callbacks:
@@ -109,7 +109,7 @@ class OffsetCommitQueue:
         return commit
 
     def next(self) -> PendingCommit | None:
-        """Return the commit to send now, if any. It is in flight until it is answered."""
+        """Take the oldest queued commit for sending. Return None if none waits or one is in flight."""
         if self._in_flight is not None or not self._waiting:
             return None
         self._sequence += 1
@@ -120,7 +120,10 @@ class OffsetCommitQueue:
         return commit
 
     def on_response(self, sequence: int, error: ClientError | None) -> bool:
-        """Handle an answer. Return False if the commit must be sent again after a pause."""
+        """Handle the coordinator's answer to the commit in flight.
+
+        Return False if the commit failed temporarily, and is queued to be sent again after a pause.
+        """
         commit = self._in_flight
         if commit is None or commit.sequence != sequence:
             return True
@@ -149,13 +152,13 @@ class OffsetCommitQueue:
             self._waiting.appendleft(commit)
 
     def abandon(self, commit: PendingCommit) -> None:
-        """Drop a commit that nobody awaits any more, unless it has been sent."""
+        """Remove a commit whose caller has stopped waiting, unless it was already sent."""
         if commit in self._waiting and not commit.was_sent:
             self._waiting.remove(commit)
             commit.end(ClientError("the commit was abandoned before it was sent"))
 
     def refuse_all(self, error: ClientError) -> None:
-        """Fail all commits, because none of them can succeed any more."""
+        """Fail all queued and in-flight commits, because `error` has ended the group membership."""
         for commit in self._take_all():
             refusal = commit_refused_error(error, commit.partitions_by_id)
             refusal.indefinite |= commit.was_sent and is_access_error(error)
@@ -200,9 +203,10 @@ class OffsetCommitQueue:
 def commit_refused_error(
     error: ClientError, names: Mapping[PartitionId, TopicPartition]
 ) -> ClientError:
-    """Return a CommitRefused with the partitions that the coordinator named, or else with all.
+    """Convert the coordinator's error for an offset commit to a CommitRefused.
 
-    A login or permission error keeps its class, because continuing to read would not help.
+    The result lists the partitions that the error names, or else all partitions of the commit. A login or
+    permission error is only copied, because the application cannot recover from it by reading on.
     """
     if is_access_error(error):
         return copy_error(error)

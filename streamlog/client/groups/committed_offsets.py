@@ -22,13 +22,20 @@ class CommittedOffsetsClient:
         self._metadata = metadata
 
     async def of(self, pairs: Sequence[TopicPartition]) -> dict[TopicPartition, OffsetAndMetadata]:
-        """Return the committed offsets that exist. Raises ClientError or ValueError."""
+        """Fetch the consumer group's committed offsets, leaving out the partitions that have none.
+
+        Raises ClientError or ValueError.
+        """
         return (await self._fetch_pages(pairs))[0]
 
     async def fetch_starts(
         self, pairs: Sequence[TopicPartition]
     ) -> dict[TopicPartition, GroupStart]:
-        """Return where the consumer group starts each partition, leaving out those without a start."""
+        """Fetch where the consumer group resumes each partition: at its committed offset, or "earliest".
+
+        "earliest" is for a partition that is younger than the group. Other partitions without a committed
+        offset are left out.
+        """
         found, from_start = await self._fetch_pages(pairs)
         return {
             **dict.fromkeys(from_start, "earliest"),
@@ -62,7 +69,10 @@ class CommittedOffsetsClient:
         return found, from_start
 
     async def store(self, commit: PendingCommit) -> None:
-        """Commit as a non-member, which needs an empty consumer group. Raises ClientError."""
+        """Commit offsets without being a member of the consumer group. Raises ClientError.
+
+        The coordinator accepts this only while the group has no members.
+        """
         await self._calls.call(
             self._group,
             pb.CommitOffsetsRequest(group=self._group, offsets=commit.message()),

@@ -97,7 +97,7 @@ class ConsumerCommitter:
     # Commits by the application.
 
     async def commit(self, offsets: Offsets | None) -> None:
-        """Commit, and wait for the answer.
+        """Commit these offsets, or by default the consumer's progress, and wait for the coordinator.
 
         Raises CommitRefused, ConnectionLost or BufferFull, or ClientClosed if the consumer closes.
         """
@@ -154,16 +154,19 @@ class ConsumerCommitter:
         )
 
     def _declares_progress(self, offsets: Offsets | None) -> bool:
-        """Return whether a commit declares how far the application has processed its records.
+        """Return whether a commit of `offsets` decides which returned records count as processed.
 
-        Every commit does, except one without explicit offsets inside a rebalance callback.
+        Every commit by the application does, except one without explicit offsets in a rebalance callback.
         """
         return offsets is not None or not self.in_callback
 
     def _offsets_to_commit(
         self, offsets: Offsets | None
     ) -> dict[TopicPartition, OffsetAndMetadata]:
-        """Return the offsets to commit. Raises CommitRefused."""
+        """Return the given offsets, or by default the consumer's uncommitted progress.
+
+        Raises CommitRefused if the member does not own a partition, or has lost it since it was read.
+        """
         if offsets is None:
             lost = self._progress.lost_in_process
             if lost and not self.in_callback:
@@ -187,7 +190,10 @@ class ConsumerCommitter:
     # Commits in a transaction.
 
     async def offsets_for_transaction(self, offsets: Offsets | None) -> TransactionOffsets:
-        """Return the offsets that a transaction must stage. Raises CommitRefused or WrongUse."""
+        """Build the requests that add these offsets, or the consumer's progress, to a transaction.
+
+        Raises CommitRefused, or WrongUse if the consumer commits automatically.
+        """
         if self._is_auto_commit:
             raise WrongUse(
                 "automatic commits would cover records whose transaction is aborted; make the"
@@ -300,19 +306,22 @@ class ConsumerCommitter:
     # Commits of a non-member.
 
     def become_standalone(self) -> None:
-        """Become a non-member, because the application assigned or committed without joining."""
+        """Switch to committing offsets without ever joining the consumer group.
+
+        This happens when the application assigns partitions itself, or commits before it subscribes.
+        """
         if not self.is_standalone:
             self.is_standalone = True
             self._placement.fetch_committed = self._starts_of
             self._tasks.start(self._send_standalone_commits())
 
     async def _starts_of(self, pairs: Sequence[TopicPartition]) -> dict[TopicPartition, GroupStart]:
-        """Return the consumer group's starts, after waiting for pending commits."""
+        """Wait for these partitions' pending commits, and then fetch where the group resumes them."""
         await self.wait_for_pending_commits(pairs)
         return await self._committed.fetch_starts(pairs)
 
     async def _send_standalone_commits(self) -> None:
-        """Send the queued commits with unary calls, until cancelled."""
+        """Send the queued commits of a consumer that is not a group member, until cancelled."""
         while True:
             await self._commits.send_needed.wait()
             self._commits.send_needed.clear()
@@ -336,7 +345,10 @@ class ConsumerCommitter:
         merges: bool,
         by_application: bool,
     ) -> list[PendingCommit]:
-        """Queue one commit per epoch. Only partitions that are being revoked have an older one."""
+        """Queue the offsets for sending, as one commit for each member epoch among their partitions.
+
+        Usually there is only one epoch. Partitions that are being revoked keep an older one.
+        """
         by_epoch: dict[int, dict[PartitionId, TopicPartition]] = {}
         for pair in offsets:
             key = self._id_of(pair)

@@ -96,7 +96,10 @@ class ConsumerGroup:
         placement.on_removed = progress.drop_partition
 
     def start(self) -> None:
-        """Join if there is a subscription, and start automatic commits. Repeats do nothing."""
+        """Join the group if the consumer has a subscription, and start automatic commits.
+
+        Calling this again does nothing.
+        """
         if self._is_started:
             return
         self._is_started = True
@@ -113,7 +116,10 @@ class ConsumerGroup:
         self._stream.start()
 
     def before_manual_assign(self) -> None:
-        """Prepare for a manual assignment. Raises WrongUse for a member."""
+        """Prepare for `Consumer.assign`, after which offsets are committed without joining the group.
+
+        Raises WrongUse if the consumer has already joined.
+        """
         if self.is_member:
             raise WrongUse(
                 "the group assigns what this consumer reads; to assign partitions and commit their"
@@ -126,7 +132,10 @@ class ConsumerGroup:
         self.committer.become_standalone()
 
     async def subscribe(self, subscription: MemberSubscription) -> None:
-        """Join, or change the subscription. Raises WrongUse or the coordinator's refusal."""
+        """Join the consumer group with this subscription, or replace the current subscription.
+
+        Raises WrongUse, or the ClientError with which the coordinator refuses.
+        """
         if self.committer.is_standalone:
             raise WrongUse(
                 "the consumer is not a group member: it was assigned partitions, or committed"
@@ -141,10 +150,10 @@ class ConsumerGroup:
         await self._stream.subscribe(subscription)
 
     async def close(self, *, leave: bool, finished: bool) -> None:
-        """Give up all partitions, make a last automatic commit, and leave.
+        """Give up all partitions, make a last automatic commit, and leave the consumer group.
 
-        `finished` says that the records in hand are done. With `leave=False`, the member stays
-        until its session expires, which suits a static member that will return.
+        With `finished`, the records that were returned last count as processed. With `leave=False`, the
+        member stays until its session expires, which suits a static member that will return.
         """
         if finished:
             self.progress.mark_done_on_close()
@@ -175,7 +184,7 @@ class ConsumerGroup:
             await self._stream.leave(CLOSE_TIMEOUT_MS)
 
     def _on_defect(self, error: BaseException) -> None:
-        """Fail all waiters, because a task has died.
+        """Fail all reads and cut short a running `close`, because a background task has crashed.
 
         The cause is a bug, or the end of the whole event loop, as after `sys.exit` in a callback.
         """
@@ -188,16 +197,23 @@ class ConsumerGroup:
 
     @property
     def lease(self) -> SessionLease | None:
-        """The session lease to check before each record, or None for a non-member."""
+        """The time until which the member's session is confirmed, or None if the consumer is no member.
+
+        The consumer checks it before it returns each record.
+        """
         return self._member.lease if self.is_member else None
 
     @property
     def is_member(self) -> bool:
-        """Whether the coordinator assigns the partitions."""
+        """Whether the consumer is a group member, whose partitions the coordinator assigns."""
         return self.committer.member is not None
 
     def listen(self, listener: RebalanceListener | None) -> None:
-        """Set the listener. Raises WrongUse if automatic commits would cover its unfinished work."""
+        """Set the object to notify of revoked and lost partitions, such as a `Worker`, or remove it.
+
+        Raises WrongUse if automatic commits are on, because they would cover records that the listener is
+        still processing.
+        """
         if listener is not None and self._options.auto_commit_ms is not None:
             raise WrongUse(
                 "a worker commits what its handlers have done; make its consumer with"
@@ -229,7 +245,7 @@ class ConsumerGroup:
             await self._placement.place({pair: hold.partition[0]})
 
     def take_back(self, record: ConsumerRecord) -> None:
-        """Rewind to a record that was taken from an iterator, but must not reach the application now."""
+        """Seek back to a record that was taken from an iterator but not processed, to read it again."""
         pair = TopicPartition(record.topic, record.partition)
         state = self._fetcher.state_of(pair)
         if state is not None:
@@ -237,7 +253,10 @@ class ConsumerGroup:
 
     @property
     def membership(self) -> MembershipView:
-        """The member's view of itself. Raises WrongUse if the consumer only commits."""
+        """The member's id, epoch, partitions and phase.
+
+        Raises WrongUse if the consumer commits offsets without being a member.
+        """
         if self.committer.is_standalone:
             raise WrongUse("the consumer is not a group member: it only commits positions")
         held = self._member.owned_by_id.values()

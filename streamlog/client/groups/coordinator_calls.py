@@ -33,7 +33,7 @@ _TRANSIENT_REASONS: Final = (
 
 
 class CoordinatorRouter:
-    """Routes and retries the calls about consumer groups."""
+    """Sends requests to a consumer group's coordinator, and finds the coordinator again when it moves."""
 
     def __init__(self, metadata: ClusterMetadata) -> None:
         self._metadata = metadata
@@ -60,7 +60,7 @@ class CoordinatorRouter:
         return found.leader_address
 
     def on_call_failed(self, group: str, error: ClientError) -> None:
-        """Forget the cached coordinator after an error, and use the error's hint if it has one."""
+        """Forget a group's cached coordinator after an error, or cache the successor that it names."""
         self._addresses.pop(group, None)
         if error.reason == Reason.NOT_LEADER.name and error.metadata.get("leader_address"):
             self._cache_address(group, error.metadata["leader_address"])
@@ -106,7 +106,7 @@ class CoordinatorRouter:
 
 
 class TransactionCoordinatorRouter(CoordinatorRouter):
-    """Routes and retries the calls about transactional ids."""
+    """Sends requests to a transactional id's coordinator, and finds it again when it moves."""
 
     async def _look_up_address(self, name: str) -> str:
         found = await self._metadata.call_any_node(
@@ -120,9 +120,10 @@ class TransactionCoordinatorRouter(CoordinatorRouter):
 
 
 def is_worth_retrying(error: ClientError) -> bool:
-    """Return whether a prompt retry may succeed by itself.
+    """Return whether a failed call to a coordinator should be retried automatically.
 
-    An error that lasts until someone acts, such as a non-empty consumer group, goes to the caller.
+    Some retriable errors last until someone acts, such as a consumer group that still has members. Those
+    are not retried.
     """
     if not error.retriable:
         return False

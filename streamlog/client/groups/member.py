@@ -44,7 +44,10 @@ MARGIN_MS_MAX: Final = 5_000.0
 
 @dataclass(slots=True, eq=False)
 class OwnedPartition:
-    """The member's ownership of one partition, under one grant."""
+    """A partition that the coordinator has assigned to this member, with its epochs and revocation state.
+
+    If the partition is lost and assigned again, it gets a new object.
+    """
 
     partition: PartitionId
     topic_partition: TopicPartition
@@ -62,9 +65,10 @@ class OwnedPartition:
 
 @dataclass(slots=True)
 class SessionLease:
-    """The time until which records may be returned, in seconds on the event loop's clock.
+    """The time until which a group member's session is confirmed, so that it may return records.
 
-    It is a separate object because it is checked for every record.
+    The time is in seconds on the event loop's clock. It is a separate object because it is checked for
+    every record.
     """
 
     until_s: float = 0.0
@@ -72,7 +76,7 @@ class SessionLease:
 
 @dataclass(frozen=True, slots=True)
 class AssignmentChange:
-    """The difference between a new assignment and what the member held."""
+    """The partitions that a member loses, must give up, or gains with a new assignment."""
 
     lost: tuple[OwnedPartition, ...] = ()
     revoking: tuple[OwnedPartition, ...] = ()
@@ -93,10 +97,12 @@ class HeartbeatFields(NamedTuple):
 
 @dataclass(slots=True)
 class LocalMemberState:
-    """The state of one member, across all its streams and member ids.
+    """A consumer's own record of its group membership: member id, epoch, partitions and session.
+
+    The same object is used across reconnections and new member ids.
 
     Args:
-        draw_id: A function that returns a unique member id.
+        new_member_id: A function that returns a unique member id.
         session_timeout_ms: The requested session timeout, or 0 for the protocol's default.
         rebalance_timeout_ms: The requested rebalance timeout, or 0 for the protocol's default.
     """
@@ -145,7 +151,10 @@ class LocalMemberState:
         return HeartbeatFields(self._sequence, self.epoch, self._assigned_count)
 
     def on_heartbeat_answered(self, sequence: int) -> None:
-        """Renew the lease for an answered heartbeat, which also confirms all earlier ones."""
+        """Extend the session lease from the time at which this heartbeat was sent.
+
+        Earlier heartbeats that are still unanswered are forgotten.
+        """
         sent_ms = self._unanswered_heartbeats.get(sequence)
         if sent_ms is None:
             return
@@ -154,7 +163,7 @@ class LocalMemberState:
         self._renew_lease(sent_ms)
 
     def is_fenced(self, now_ms: float) -> bool:
-        """Return whether the lease has ended, so that others may own the member's partitions."""
+        """Return whether the session may have expired, so that other members may own the partitions."""
         return now_ms / 1_000 >= self.lease.until_s
 
     def is_coordinator_silent(self, now_ms: float) -> bool:
@@ -212,7 +221,7 @@ class LocalMemberState:
         return AssignmentChange(tuple(lost), tuple(revoking), tuple(assigned), tuple(given_up))
 
     def has(self, hold: OwnedPartition) -> bool:
-        """Return whether the member still holds the partition under the same grant."""
+        """Return whether the member has owned this partition without a break since it got `hold`."""
         return self.owned_by_id.get(hold.partition) is hold
 
     def give_up(self, holds: Iterable[OwnedPartition]) -> list[PartitionId]:
@@ -238,7 +247,11 @@ class LocalMemberState:
         return AssignmentChange(lost)
 
     def revocation_deadline_ms(self, hold: OwnedPartition, margins: float) -> float:
-        """Return the deadline of a revocation, less the given number of safety margins."""
+        """Return the time by which a revoked partition must be given up, moved earlier for safety.
+
+        The deadline is the end of the rebalance timeout, minus `margins` times a safety margin. The
+        margin is a tenth of that timeout, but from 100 ms to 5 s.
+        """
         timeout_ms = self.rebalance_timeout_ms
         margin_ms = min(max(timeout_ms / MARGIN_DIVISOR, MARGIN_MS_MIN), MARGIN_MS_MAX)
         return hold.revoked_at_ms + timeout_ms - margins * margin_ms

@@ -56,7 +56,7 @@ MEMBERSHIP_LOST_REASONS: Final = frozenset(
 
 
 class _MembershipCall:
-    """The state of one open stream."""
+    """One open gRPC Membership call to the coordinator, with its heartbeat timer and what it has sent."""
 
     def __init__(self, stream: TransportStream, connection: NodeConnection) -> None:
         self.stream = stream
@@ -123,7 +123,10 @@ class MembershipStream:
         self._tasks.start(self._run())
 
     async def subscribe(self, subscription: MemberSubscription) -> None:
-        """Change the subscription, one change at a time. Raises the coordinator's refusal."""
+        """Send a new subscription to the coordinator, and wait until it is accepted.
+
+        An earlier change that is still pending is awaited first. Raises ClientError if it is refused.
+        """
         if self._pending_subscription is not None:
             await asyncio.wait([self._pending_subscription[1]])
         taken = asyncio.get_running_loop().create_future()
@@ -178,7 +181,7 @@ class MembershipStream:
         self._joined.set()
 
     async def _run_one_stream(self) -> ClientError:
-        """Run one stream from its opening to its end, and return why it ended."""
+        """Open a stream to the coordinator, and handle its messages. Return the error that ends it."""
         self._attempt_started_ms = self._clock.monotonic_ms()
         try:
             call = await self._open_and_join()
@@ -285,7 +288,10 @@ class MembershipStream:
                 taken.set_result(None)
 
     def _fail_pending_subscription(self, error: ClientError) -> bool:
-        """Fail the pending subscription, if there is one. The member keeps its previous one."""
+        """Make a waiting `subscribe` call raise `error`, and return whether there was such a call.
+
+        The member keeps its previous subscription.
+        """
         if self._pending_subscription is None:
             return False
         (_, taken), self._pending_subscription = self._pending_subscription, None
@@ -301,9 +307,10 @@ class MembershipStream:
             self._check_timers(call)
 
     def _on_error_response(self, call: _MembershipCall, error: ClientError) -> None:
-        """Handle a refused subscription change, or a refused acknowledgement.
+        """Handle an error that the coordinator sent without ending the stream.
 
-        The second needs no action, because a new assignment follows it.
+        If it refuses a new subscription, wait for the missing topic or fail the `subscribe` call. If it
+        refuses the acknowledgement of a revocation, do nothing, because a new assignment follows.
         """
         if call.subscription_sequence is not None and (
             self._try_await_missing_topic(error) or self._fail_pending_subscription(error)
@@ -338,7 +345,10 @@ class MembershipStream:
         return True
 
     def _on_stream_ended(self, error: ClientError) -> float | None:
-        """Handle the error that ended a stream. Return the pause in milliseconds, or None to give up."""
+        """Handle the error that ended the stream to the coordinator.
+
+        Return the milliseconds to wait before joining again, or None to give up.
+        """
         now_ms = self._clock.monotonic_ms()
         joined = self._member.is_joined
         self._member.is_joined = False
@@ -411,7 +421,10 @@ class MembershipStream:
         return None
 
     def _refused_for_ms(self) -> float:
-        """Return the time from the first refusal to the start of the latest refused attempt."""
+        """Return how long the coordinator has been refusing to let this member join.
+
+        The time runs from the first refusal to the start of the latest attempt.
+        """
         if self._refused_since_ms is None:
             self._refused_since_ms = self._clock.monotonic_ms()
         return self._attempt_started_ms - self._refused_since_ms
@@ -468,7 +481,7 @@ class MembershipStream:
         )
 
     def _due_requests(self, call: _MembershipCall, now_ms: float) -> list[pb.MemberRequest]:
-        """Return the requests to send now, in order."""
+        """Return the requests that are due for the coordinator, such as a heartbeat, in sending order."""
         member = self._member
         due = []
         if not member.is_joined:

@@ -30,15 +30,15 @@ NO_OFFSET: Final = -1
 
 @dataclass(slots=True, eq=False)
 class _ProgressSinceSeek:
-    """A partition's progress from one start, seek or reset until the next, or until it is lost.
+    """How far the application has processed and committed a partition since its position was last set.
 
-    Within one run, automatic commits only move forward.
+    A start, a seek or a reset creates a new object. Until then, automatic commits only move forward.
     """
 
     done_offset: int
     """The offset after the last record that the application has finished."""
     committed: int = NO_OFFSET
-    """The confirmed committed offset. It starts as NOWHERE, so that the start is committed too."""
+    """The confirmed committed offset. It starts as `NO_OFFSET`, so that the start is committed too."""
     pending_offset_max: int = NO_OFFSET
     """The highest offset that a pending commit may still store. Automatic commits must exceed it.
     """
@@ -51,7 +51,7 @@ class _ProgressSinceSeek:
 
 
 class SentOffset(NamedTuple):
-    """An offset in a pending commit, with the application's progress when it was sent."""
+    """An offset whose commit is not answered yet, with the partition's progress when it was queued."""
 
     run: _ProgressSinceSeek
     offset: int
@@ -61,10 +61,13 @@ class SentOffset(NamedTuple):
 
 
 class ConsumerProgress:
-    """Tracks the application's progress in each partition. It is the `DeliveryGate` of a `RecordSource`."""
+    """Tracks which records of each partition the application has received, processed and committed.
+
+    It implements `DeliveryGate`, through which a `RecordSource` reports the records that it returns.
+    """
 
     def __init__(self, source: RecordSource, is_open: Callable[[], bool]) -> None:
-        """Track a source. `is_open` returns whether records may be returned now."""
+        """Track the records that `source` returns. It returns none while `is_open` gives False."""
         self._source = source
         self._is_open = is_open
         self._by_partition: dict[TopicPartition, _ProgressSinceSeek] = {}
@@ -93,18 +96,21 @@ class ConsumerProgress:
     # The `DeliveryGate` interface, which `RecordSource` calls.
 
     def is_open(self) -> bool:
-        """Return whether records may be returned now."""
+        """Return whether the consumer may return records to the application now."""
         return self._is_open()
 
     def on_records_returned(self, pair: TopicPartition) -> None:
-        """Note that records of this partition were returned, or are being iterated over."""
+        """Note that the application has received records of this partition, or an iterator over them."""
         self._in_process[pair] = self._read_partitions[pair] = None
         self._not_in_transaction[pair] = self._read_count
         if self._read_before_loss:
             self._read_before_loss.pop(pair, None)
 
     def on_iteration_ended(self, pair: TopicPartition, in_hand_from: int) -> None:
-        """Note that an iteration ended, and that the last record taken had this offset."""
+        """Mark a batch's records before `in_hand_from` as processed, when the iteration over it ends.
+
+        `in_hand_from` is the offset of the last record that the application took.
+        """
         run = self._by_partition.get(pair)
         if run is not None and pair in self._in_process and not self._is_progress_declared(pair):
             run.done_offset = in_hand_from
@@ -112,10 +118,10 @@ class ConsumerProgress:
     # Events from the consumer.
 
     def start_partition(self, pair: TopicPartition, offset: int, committed: int | None) -> None:
-        """Start tracking a partition at an offset, given its committed offset.
+        """Begin to track a partition that is read from `offset`. `committed` is its committed offset.
 
-        If the application is still processing records of it, the new start takes effect when the
-        application asks for more.
+        If the application is still processing records of the partition, the new start takes effect when
+        the application asks for more records.
         """
         run = self._by_partition.get(pair)
         if run is not None and pair in self._in_process:
@@ -128,7 +134,7 @@ class ConsumerProgress:
         )
 
     def on_seek(self, pair: TopicPartition) -> None:
-        """Note a seek. It takes effect for commits when the application next asks for records."""
+        """Note that a partition's position was moved. Commits reflect that after the next read."""
         if pair in self._by_partition:
             self._in_process[pair] = self._moved[pair] = None
         self._read_before_loss.pop(pair, None)
@@ -148,7 +154,7 @@ class ConsumerProgress:
             self._read_before_loss[pair] = None
 
     def on_read_requested(self) -> None:
-        """Mark the records returned so far as done, because the application asks for more."""
+        """Mark the records returned so far as processed, because the application asks for more."""
         self._read_count += 1
         self._reading_task = asyncio.current_task()
         self._lost_in_process.clear()
@@ -157,10 +163,10 @@ class ConsumerProgress:
             self.advanced.set()
 
     def mark_done_on_close(self) -> None:
-        """Mark the records returned so far as done, because the application is closing the consumer.
+        """Mark the records returned so far as processed, because the application closes the consumer.
 
-        Records are left out if another running task took them, or if the application has declared its
-        progress with a commit.
+        Nothing is marked if another task read the records and is still running. A partition is also left
+        alone if the application has committed an offset for it since the last read.
         """
         asking = self._reading_task
         if asking is None or asking.done() or asking is asyncio.current_task():
@@ -187,9 +193,9 @@ class ConsumerProgress:
         self._waiting_readers += more
 
     def handled_count(self) -> int:
-        """Return the counter with which heartbeats show that the application is alive.
+        """Return the counter with which heartbeats show the coordinator that the application is alive.
 
-        It has grown since the last call if the application has read records or is waiting for some.
+        The counter grows if the application has read records since the last call, or is waiting for some.
         """
         seen = (self._read_count, self._source.left_to_iterate)
         if seen != self._last_activity or self._waiting_readers:
@@ -204,7 +210,7 @@ class ConsumerProgress:
         return pair in self._in_process and self.done_offset(pair) != self.returned_offset(pair)
 
     def has_uncommitted_reads(self, pair: TopicPartition) -> bool:
-        """Return whether records were taken from the partition, and its position is not committed."""
+        """Return whether the application has read records of this partition that no commit covers yet."""
         run = self._by_partition.get(pair)
         return (
             run is not None
@@ -213,10 +219,10 @@ class ConsumerProgress:
         )
 
     def unfinished(self) -> dict[TopicPartition, range]:
-        """Return the offsets of the records that the application is still processing.
+        """Return the offsets that the application is still processing, by partition.
 
-        Nothing is returned if it took records of several partitions together, because it is not
-        known which partition it is working on.
+        Return {} if they span several partitions, because it is then unknown which partition the
+        application is working on.
         """
         found = {
             pair: range(done, handed)
@@ -230,13 +236,13 @@ class ConsumerProgress:
 
     @property
     def lost_in_process(self) -> list[TopicPartition]:
-        """The partitions that were lost with unfinished records since the application's last read."""
+        """The partitions lost since the last read while the application was processing their records."""
         return list(self._lost_in_process)
 
     def was_read_before_loss(self, pair: TopicPartition) -> bool:
-        """Return whether records were taken before the partition was lost, and none since.
+        """Return whether the application last read this partition before the member lost the partition.
 
-        Any offset that the application has for it is then from the earlier grant.
+        If so, any offset that the application has for the partition is from the earlier assignment.
         """
         return pair in self._read_before_loss
 
@@ -258,7 +264,7 @@ class ConsumerProgress:
         return self._source.position_of(pair) if pair in self._in_process else run.done_offset
 
     def _is_progress_declared(self, pair: TopicPartition) -> bool:
-        """Return whether the application committed its progress and has read nothing since."""
+        """Return whether the application has itself committed this partition, and not read it since."""
         run = self._by_partition.get(pair)
         if run is None or run.declared_position is None or pair in self._moved:
             return False
@@ -286,10 +292,10 @@ class ConsumerProgress:
     def uncommitted_offsets(
         self, pairs: Iterable[TopicPartition], *, handed: bool
     ) -> dict[TopicPartition, int]:
-        """Return the offsets that are not confirmed as committed.
+        """Return the offset to commit for each partition whose progress is not confirmed as committed.
 
-        With `handed`, they cover all returned records. Otherwise they cover the done records, and
-        only where that is beyond the committed offset.
+        With `handed`, an offset covers all records that were returned to the application. Otherwise it
+        covers only the processed records, and is included only if it is beyond the committed offset.
         """
         found: dict[TopicPartition, int] = {}
         for pair in pairs:
@@ -306,7 +312,7 @@ class ConsumerProgress:
         return found
 
     def unsent_offsets(self, pairs: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
-        """Return the done offsets that are neither committed nor in a pending commit."""
+        """Return each partition's processed offset, unless a stored or pending commit covers it."""
         found = self.uncommitted_offsets(pairs, handed=False)
         return {
             pair: at
@@ -328,7 +334,10 @@ class ConsumerProgress:
     def on_commit_ended(
         self, pair: TopicPartition, sent: SentOffset | None, *, stored: bool, maybe: bool = False
     ) -> None:
-        """Note the outcome of a commit. `maybe` means that the outcome is unknown."""
+        """Update a partition's progress after the commit of the offset `sent` has succeeded or failed.
+
+        `stored` means success. `maybe` means that the commit failed, but may have been stored anyway.
+        """
         if sent is None:
             return
         run = sent.run

@@ -50,8 +50,9 @@ COMMIT_MARGINS: Final = 1.0
 class RebalanceListener(Protocol):
     """A part of the client, such as `Worker`, that is notified of revoked and lost partitions.
 
-    It processes records between the reading calls. While there is a listener, a revocation does not
-    wait for the next read, because the listener knows best which records are unfinished.
+    Without a listener, a revocation waits for the application's next read, which shows that the earlier
+    records are finished. With one, it waits for `revoked` instead, because a listener processes records
+    in the background and knows best which are unfinished.
     """
 
     async def revoked(self, partitions: Sequence[TopicPartition]) -> None:
@@ -64,7 +65,7 @@ class RebalanceListener(Protocol):
 
 
 class Rebalancer:
-    """Turns the coordinator's assignments into the partitions that the application reads."""
+    """Starts and stops reading partitions as the member's assignment changes, and runs the callbacks."""
 
     def __init__(
         self,
@@ -112,22 +113,25 @@ class Rebalancer:
         self._placement.fetcher.wake()
 
     def on_member_refused(self, error: ClientError) -> None:
-        """Report that the coordinator has finally refused the member."""
+        """Make every read raise `error`, because the coordinator has refused the member for good."""
         self.failure = error
         self._interrupt_reader()
 
     def unreachable(self, error: ClientError) -> None:
-        """Report that no coordinator has been reached for a long time. The search continues."""
+        """Make the next read raise `error`, because no coordinator has been reached for a long time.
+
+        The consumer keeps looking for the coordinator.
+        """
         self.unreachable_error = error
         self._interrupt_reader()
 
     def _report_error(self, error: BaseException) -> None:
-        """Queue a callback's exception for the next read."""
+        """Queue an exception, usually from a rebalance callback, so that the next read raises it."""
         self.callback_errors.append(error)
         self._interrupt_reader()
 
     def _interrupt_reader(self) -> None:
-        """End the current iteration or wait, so that the reader sees the new error."""
+        """Interrupt the application's record iterator or its wait, so that it sees a queued error."""
         self._source.end_iteration()
         self._placement.fetcher.wake()
 
@@ -141,7 +145,7 @@ class Rebalancer:
             self.listener.lost(_topic_partitions(holds))
 
     async def run(self) -> None:
-        """Process changes until the consumer closes."""
+        """Run the callbacks and revocations for each assignment change, until the consumer closes."""
         self._task = asyncio.current_task()
         while not self._closing:
             self._wake.clear()
@@ -171,7 +175,10 @@ class Rebalancer:
     # The steps, which run one at a time.
 
     async def _run_next_step(self) -> bool:
-        """Do the next pending step, and return False if there is none."""
+        """Handle the lost partitions, or else the new ones, or else those that are ready to be revoked.
+
+        Return False if there was nothing to do.
+        """
         if self._lost_to_announce:
             await self._notify_lost()
             return True
@@ -184,7 +191,7 @@ class Rebalancer:
         return bool(ready)
 
     async def _wait_for_work(self) -> None:
-        """Wait until a step may be pending."""
+        """Wait for a new assignment, for the application's progress, or for a revocation's deadline."""
         waiting = [hold for hold in self._member.owned_by_id.values() if hold.is_revoking]
         until_ms = min(
             (self._member.revocation_deadline_ms(hold, IN_PROCESS_MARGINS) for hold in waiting),
@@ -211,7 +218,7 @@ class Rebalancer:
         await self._run_callback(self._options.on_revoked, pairs, until_ms)
 
     async def _start_assigned_partitions(self) -> None:
-        """Announce new partitions before they are read, so that the callback can seek."""
+        """Call `on_assigned` for new partitions before reading them, so that the callback can seek."""
         new = self._assigned_to_announce
         self._assigned_to_announce = {}
         holds = [hold for hold in new.values() if self._member.has(hold) and not hold.is_revoking]
@@ -229,7 +236,10 @@ class Rebalancer:
                     self._report_error(error)
 
     def _ready_to_revoke(self) -> list[OwnedPartition]:
-        """Return the revoked partitions that have no unfinished records, or whose deadline has come."""
+        """Return the revoked partitions that can be given up now.
+
+        A partition waits while the application is processing its records, but only until its deadline.
+        """
         now_ms = self._clock.monotonic_ms()
         return [
             hold

@@ -23,7 +23,7 @@ class UnfinishedRecordsSource(Protocol):
     """A part of the client that knows which records the application is working on."""
 
     def unfinished(self) -> Mapping[TopicPartition, range]:
-        """Return, for each partition, the first offsets that were begun and are not finished."""
+        """Return each partition's first range of offsets that the application is still processing."""
         ...
 
 
@@ -36,7 +36,11 @@ class SlowRecordTracker:
     def next(
         self, holder: object, owned: Mapping[TopicPartition, OwnedPartition]
     ) -> list[pb.HeldRecords]:
-        """Return the entries for a heartbeat. There are none unless `holder` is a `UnfinishedRecordsSource`."""
+        """Return the offset ranges to report as slow in a heartbeat: those unfinished since the last one.
+
+        `holder` is asked for its unfinished records. If it is no `UnfinishedRecordsSource`, the list is
+        empty.
+        """
         now = holder.unfinished() if isinstance(holder, UnfinishedRecordsSource) else {}
         before = self._previous_unfinished
         self._previous_unfinished = now

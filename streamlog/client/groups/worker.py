@@ -62,8 +62,9 @@ ATTEMPTS_MAX: Final = 1_000
 DEAD_LETTER_ATTEMPTS: Final = 5
 """The default number of attempts before a record becomes a dead letter."""
 REFILL_DIVISOR: Final = 4
-"""The worker reads more when 1/ROOM_SHARE of `max_in_flight` is free. Cutting a batch into small
-pieces costs more than waiting for a few records to finish.
+"""The worker reads more when 1/`REFILL_DIVISOR` of `max_in_flight` is free.
+
+Cutting a batch into small pieces costs more than waiting for a few records to finish.
 """
 
 Handler = Callable[[ConsumerRecord], Awaitable[object] | None]
@@ -124,7 +125,7 @@ class _PartitionState:
 
 @dataclass(slots=True, eq=False)
 class _Job:
-    """One record that waits for the handler or is being handled."""
+    """A record that a `Worker` has read, and that waits for the handler or is being handled."""
 
     partition: _PartitionState
     record: ConsumerRecord
@@ -352,7 +353,7 @@ class Worker:
         return {pair: range(first, first + 1) for pair, first in firsts if first is not None}
 
     def _stop_partitions(self, shares: Iterable[_PartitionState]) -> None:
-        """Start no more records of these partitions."""
+        """Start no more handlers for these partitions, and drop their queued records."""
         for share in shares:
             share.leaving.set()
         self._unfinished_count -= self._lanes.drop_matching(
@@ -410,7 +411,11 @@ class Worker:
             self._tasks.start(self._handle_ready_records())
 
     def _deserialize_and_get_lane(self, job: _Job) -> Hashable | None:
-        """Deserialize a record and return its lane. On failure, mark it as a dead letter."""
+        """Deserialize a job's record, and return the key that orders it among the other records.
+
+        If the deserializer or the key function fails, keep the error in the job and return None. The
+        record then becomes a dead letter.
+        """
         job.stored = job.record
         try:
             job.record = self._consumer.deserialize(job.record)
@@ -438,7 +443,7 @@ class Worker:
     # Handling.
 
     async def _handle_ready_records(self) -> None:
-        """Handle ready records until none is left."""
+        """Run the handler on one queued record after another, until no record is free to start."""
         try:
             while (turn := self._lanes.next()) is not None:
                 key, job = turn
@@ -462,9 +467,10 @@ class Worker:
             self._changed.set()
 
     async def _wait_for_valid_session(self, share: _PartitionState) -> bool:
-        """Wait until the session is confirmed, and return False if the partition is gone first.
+        """Wait until the member's session is confirmed, before a handler starts on a record.
 
-        After this process was suspended, another member may own the partition.
+        Return False if the partition is given up first. The wait matters after this process was
+        suspended, because another member may own the partition by then.
         """
         now_s = asyncio.get_running_loop().time
         while (lease := self._consumer.lease) is not None and now_s() >= lease.until_s:
@@ -564,7 +570,10 @@ class Worker:
         shares: Mapping[TopicPartition, _PartitionState],
         offsets: Mapping[tuple[str, int], int],
     ) -> Callable[[ClientError | None, Any], None]:
-        """Return a commit callback that schedules failed offsets again, if they are still owned."""
+        """Return a callback that records the outcome of committing these offsets.
+
+        After a failure, the partitions that the worker still owns are included in the next commit.
+        """
 
         def committed(error: ClientError | None, _: object) -> None:
             if error is not None:
@@ -579,7 +588,7 @@ class Worker:
         return committed
 
     async def _commit_and_rewind(self) -> None:
-        """Commit, and rewind the consumer to the first unfinished record of each partition."""
+        """Commit the finished records, and seek each partition back to its first unfinished record."""
         shares = list(self._partitions.values())
         try:
             for share in shares:
@@ -607,9 +616,9 @@ class Worker:
         self.stop()
 
     def _fail_unless_cancelled(self, raised: BaseException) -> None:
-        """Stop the worker with a task's exception, but let a cancellation propagate.
+        """Stop the worker so that `run` raises a task's exception. Re-raise a cancellation instead.
 
-        SystemExit is caught too, because it would end the event loop with all other handlers.
+        SystemExit also stops the worker, because it would otherwise end the event loop with all handlers.
         """
         error = as_application_error(raised)
         if error is None and isinstance(raised, asyncio.CancelledError | GeneratorExit):
@@ -629,7 +638,7 @@ async def _handle_traced(consumer: Any, handler: Handler, record: ConsumerRecord
 
 
 def _uncommitted_offsets(shares: Iterable[_PartitionState]) -> dict[tuple[str, int], int]:
-    """Return the offsets of these partitions that are not known to be committed."""
+    """Return how far each partition is processed, unless that offset is known to be committed."""
     return {
         share.pair: position
         for share in shares

@@ -42,7 +42,7 @@ class WorkerDeadLetterWriter:
         self._producer: Producer
 
     async def __aenter__(self) -> Self:
-        """Load the topic, so that TopicUnknown is raised now and not at the first dead letter."""
+        """Look up the dead-letter topic, so that TopicUnknown is raised now and not at first use."""
         self._producer = self._application_producer or self._new_producer(
             delivery_timeout_ms=DELIVERY_TIMEOUT_MS
         )
@@ -64,10 +64,11 @@ class WorkerDeadLetterWriter:
         error: Exception,
         pause: Callable[[float], Awaitable[bool]],
     ) -> bool:
-        """Store the original bytes of a record, retrying as long as necessary.
+        """Copy a record to the dead-letter topic, with retries, and return whether it was stored.
 
-        `pause` waits for the given milliseconds and returns whether to give up, which leaves the
-        record to the partition's next owner. An error that a retry cannot fix is raised.
+        Between attempts, `pause` is awaited with a delay in milliseconds. If it returns True, this
+        method gives up, and the partition's next owner gets the record. An error that a retry cannot
+        fix is raised.
         """
         place = f"{record.topic}/{record.partition} at offset {record.offset}"
         headers = dead_letter_headers(

@@ -18,7 +18,7 @@ WorkT = TypeVar("WorkT")
 
 
 class KeyLanes(Generic[WorkT]):
-    """The records that wait to be handled, and the keys that are busy."""
+    """Queues a worker's records so that only one record of each key is handled at a time, in order."""
 
     def __init__(self) -> None:
         self._ready: deque[tuple[Hashable, WorkT]] = deque()
@@ -50,14 +50,17 @@ class KeyLanes(Generic[WorkT]):
             lane.append(work)
 
     def next(self) -> tuple[Hashable | None, WorkT] | None:
-        """Return the next ready record with its key, or None. Call `release` when it has ended."""
+        """Take the next record that may be handled now, with its key, or return None.
+
+        The caller must call `release` with the key when the handler has ended.
+        """
         if not self._ready:
             return None
         self._queued -= 1
         return self._ready.popleft()
 
     def release(self, key: Hashable | None) -> None:
-        """Note that the running record of this key has ended, and make the next one ready."""
+        """Note that the handler has finished a record of this key, so the key's next record may start."""
         if key is None:
             return
         lane = self._waiting[key]
@@ -67,7 +70,10 @@ class KeyLanes(Generic[WorkT]):
             del self._waiting[key]
 
     def drop_matching(self, unwanted: Callable[[WorkT], bool]) -> int:
-        """Remove the unwanted waiting records, and return their number. Running ones continue."""
+        """Remove the queued records for which `unwanted` is true, and return how many there were.
+
+        Records that are being handled are not affected.
+        """
         before = self._queued
         self._queued = 0
         for key, lane in self._waiting.items():

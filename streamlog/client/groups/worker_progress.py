@@ -16,7 +16,7 @@ from dataclasses import dataclass
 
 @dataclass(slots=True)
 class TrackedRecord:
-    """A record that a worker has read, and that the committable offset has not passed yet."""
+    """A record that a worker has read but cannot commit, because it or an earlier one is unfinished."""
 
     offset: int
     is_done: bool = False
@@ -24,10 +24,10 @@ class TrackedRecord:
 
 
 class PartitionProgress:
-    """A worker's progress in one partition, from its assignment until it is revoked or lost.
+    """Tracks which of a partition's records a worker has finished, to find the offset to commit.
 
-    It keeps one small object per record at or above the position. The caller limits their number by
-    watching `window`.
+    It keeps one small object for each record from the oldest unfinished one on. The caller limits their
+    number by watching `window_size`.
     """
 
     def __init__(self) -> None:
@@ -42,24 +42,27 @@ class PartitionProgress:
 
     @property
     def resume_at(self) -> int | None:
-        """The offset of the first unfinished record, or the position if all are finished."""
+        """The offset at which a later reader must continue: the first record that is not finished.
+
+        If all records are finished, it equals `position`.
+        """
         if self._window:
             return self._window[0].offset
         return self._position
 
     @property
     def held(self) -> int | None:
-        """The offset of the first record that is not done, if a handler has begun it."""
+        """The offset of the oldest unfinished record, or None if no handler has started on it."""
         return self._window[0].offset if self._window and self._window[0].is_begun else None
 
     @property
     def window_size(self) -> int:
-        """The number of records at or above the position, whether done or not."""
+        """The number of records read from the oldest unfinished one on, including finished ones."""
         return len(self._window)
 
     @property
     def next_offset(self) -> int:
-        """The lowest offset that may be taken next."""
+        """The offset after the last record that the worker has read from this partition."""
         return self._next_offset
 
     def track(self, offset: int) -> TrackedRecord:
@@ -71,7 +74,10 @@ class PartitionProgress:
         return taken
 
     def mark_done(self, taken: TrackedRecord) -> bool:
-        """Mark a record as done, exactly once. Return whether the position moved."""
+        """Mark a record as finished, and return whether the offset to commit has advanced.
+
+        Call this only once for each record.
+        """
         assert not taken.is_done
         taken.is_done = True
         window = self._window

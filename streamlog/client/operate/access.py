@@ -51,7 +51,7 @@ class AccessChange:
 
     @property
     def warnings(self) -> list[str]:
-        """The reasons why added ACLs may not mean what was intended, as with `orders.>`."""
+        """Warnings about added ACLs that may not match what was meant, such as one for `orders.>`."""
         acls = [each for each in self.added if isinstance(each, Acl)]
         return list(dict.fromkeys(each for acl in acls for each in acl_warnings(acl)))
 
@@ -91,7 +91,7 @@ class Identity:
 
 
 class AccessOperations:
-    """The base class of `Admin` for access control."""
+    """The methods of `Admin` for users, API keys, roles, ACLs and quotas."""
 
     _metadata: ClusterMetadata
 

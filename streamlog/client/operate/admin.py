@@ -1072,7 +1072,7 @@ def _topic_from_proto(
 
 
 def _new_consumer(*arguments: Any, **options: Any) -> Consumer:
-    """Create a consumer. Few operations need one, so its modules are imported only now."""
+    """Create a consumer, importing its modules only now because few `Admin` methods need one."""
     from streamlog.client.consume.consumer import Consumer
 
     return Consumer(*arguments, **options)

@@ -26,7 +26,7 @@ ANSWER_TIMEOUT_MS: Final = 5_000.0
 
 
 class ErasureOperations:
-    """The base class of `Admin` for erasure."""
+    """The methods of `Admin` that permanently erase the records of keys, and check the progress."""
 
     _metadata: ClusterMetadata
     _leaders: LeaderRouter

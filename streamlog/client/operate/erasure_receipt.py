@@ -22,9 +22,11 @@ _TIME_LIMIT_MS: Final = 1 << 47
 
 
 class ErasureReceipt(NamedTuple):
-    """The log positions at which an erasure was ordered. The two lists are indexed by partition.
+    """Identifies one call of `Admin.erase_keys`, so that its progress can be checked later.
 
-    The fields with defaults are only passed on to `ErasureReport`, which describes them.
+    `positions` and `recovery_epochs` say where each partition's log stores the command to erase, and are
+    indexed by partition. The fields with defaults are only passed on to `ErasureReport`, which
+    describes them.
     """
 
     cluster_checksum: int
@@ -47,7 +49,7 @@ class ErasureReceipt(NamedTuple):
         key_count: int,
         orders: Sequence[ErasureOrdered],
     ) -> ErasureReceipt:
-        """Return the receipt for the orders of all partitions, given in ascending order."""
+        """Build a receipt from the partitions' answers to an erasure, given in partition order."""
         positions = [o.position for o in orders]
         epochs = [o.recovery_epoch for o in orders]
         return cls(zlib.crc32(cluster_id.encode()), topic_id, now_ms, key_count, positions, epochs)
@@ -101,7 +103,7 @@ class ErasureReceipt(NamedTuple):
             )
 
     def orders(self) -> list[ErasureOrdered]:
-        """Return each partition's erasure order as the protobuf message that nodes expect."""
+        """Return where each partition's log stores the command to erase, as protobuf messages."""
         pairs = zip(self.positions, self.recovery_epochs, strict=True)
         return [
             ErasureOrdered(partition=number, position=position, recovery_epoch=epoch)

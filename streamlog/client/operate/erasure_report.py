@@ -133,7 +133,10 @@ class ErasureReport:
 def build_erasure_report(
     cluster: pb.GetMetadataResponse, receipt: ErasureReceipt, answers: ErasureResponses, now_ms: int
 ) -> ErasureReport:
-    """Build an erasure's report from the nodes' answers. `cluster` describes only the erased topic."""
+    """Combine the nodes' answers about an erasure of keys into an `ErasureReport`.
+
+    `cluster` is a metadata response whose only topic is the one from which the keys were erased.
+    """
     topic = cluster.topics[0]
     addresses = {node.node_id: node.address for node in cluster.nodes}
     for answer in list(answers.values()):
@@ -166,7 +169,7 @@ def build_erasure_report(
 def _replica_states(
     partitions: Sequence[pb.PartitionMetadata], answers: ErasureResponses
 ) -> Iterator[ReplicaErasure]:
-    """Yield the replicas that should exist, and any others that nodes report."""
+    """Yield the erasure's state on each assigned replica, and on any other that a node reports."""
     states: dict[tuple[int, int], str] = {}
     for partition in partitions:
         for node_id in (*partition.replica_node_ids, *partition.leaving_node_ids):

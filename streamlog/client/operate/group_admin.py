@@ -52,7 +52,7 @@ KiB of metadata per offset.
 
 
 class GroupOperations:
-    """The base class of `Admin` for consumer groups."""
+    """The methods of `Admin` that list, describe and delete consumer groups, and reset their offsets."""
 
     _metadata: ClusterMetadata
     _lookup: OffsetLookup
@@ -322,7 +322,10 @@ class GroupOperations:
     async def _oldest_unread_records(
         self, pairs: Sequence[TopicPartition], commits: Mapping[TopicPartition, CommittedOffset]
     ) -> dict[TopicPartition, RecordAtOffset]:
-        """Return the oldest unread record of each partition whose leader answers in time."""
+        """Look up the record at the group's committed offset in each partition, to compute the lag.
+
+        A partition whose leader does not answer in time is left out.
+        """
         by_topic: dict[str, list[TopicPartition]] = {}
         for pair in pairs:
             by_topic.setdefault(pair.topic, []).append(pair)

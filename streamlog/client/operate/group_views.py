@@ -315,7 +315,7 @@ class TopicNamesById:
     def topic_partitions(
         self, partitions: Iterable[pb.GroupPartition]
     ) -> tuple[TopicPartition, ...]:
-        """Convert partitions, and sort them by topic and number."""
+        """Convert protobuf partitions with topic ids to `TopicPartition`s, sorted by topic and number."""
         return tuple(sorted(self.topic_partition(each) for each in partitions))
 
     def topic_partition(self, partition: pb.GroupPartition | pb.GroupOffset) -> TopicPartition:
@@ -340,7 +340,7 @@ def group_phase_from_proto(number: int) -> GroupPhase:
 
 
 def member_from_proto(message: pb.MemberDescription, names: TopicNamesById) -> GroupMember:
-    """Convert a member from protobuf."""
+    """Convert the protobuf description of a consumer group's member to a `GroupMember`."""
     return dataclass_from_proto(
         GroupMember,
         message,
@@ -357,6 +357,6 @@ def member_from_proto(message: pb.MemberDescription, names: TopicNamesById) -> G
 
 
 def finding_from_proto(message: pb.GroupFinding, names: TopicNamesById) -> GroupFinding:
-    """Convert a finding from protobuf."""
+    """Convert a problem that a group's coordinator reports from protobuf to a `GroupFinding`."""
     partition = names.topic_partition(message.partition) if message.HasField("partition") else None
     return dataclass_from_proto(GroupFinding, message, partition=partition)

@@ -30,7 +30,7 @@ _OPTIONAL_COUNT_FIELDS: Final = ("ready", "unacknowledged", "consumers")
 
 
 class MessagingOperations:
-    """The base class of `Admin` for virtual hosts, exchanges, queues, bindings and connections."""
+    """The methods of `Admin` for virtual hosts, exchanges, their queues, bindings and connections."""
 
     _metadata: ClusterMetadata
 
@@ -396,9 +396,9 @@ class MessagingOperations:
 
 
 def checked_filters(**filters: str | None) -> dict[str, Any]:
-    """Return the filters that are not None.
+    """Validate the optional text filters of a list request, and return those that are not None.
 
-    Raises ValueError for an empty one, which would silently match everything.
+    Raises ValueError for an empty string, which would silently match everything.
     """
     present = {field: value for field, value in filters.items() if value is not None}
     check_text(**present)
@@ -418,7 +418,7 @@ def _arguments_to_json(arguments: Mapping[str, Any] | None) -> str:
 
 
 def _binding_definition(*values: str) -> pb.BindingDefinition:
-    """Build a definition from its values, in the order of its fields."""
+    """Build a protobuf `BindingDefinition` from strings that are given in the order of its fields."""
     names = (each.name for each in pb.BindingDefinition.DESCRIPTOR.fields)
     fields = dict(zip(names, values, strict=True))
     check_text(**fields)

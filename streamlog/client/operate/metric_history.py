@@ -56,10 +56,10 @@ class TopicRates:
 
 
 class MetricOperations:
-    """The base class of `Admin` for metrics.
+    """The methods of `Admin` that read recent metrics from the nodes.
 
-    All live nodes are asked at once. A node that does not answer within a second, or whose version
-    lacks the call, is left out.
+    All live nodes are asked at once. A node is left out if it does not answer within a second, or if its
+    version does not support the request.
     """
 
     _metadata: ClusterMetadata
@@ -131,7 +131,10 @@ class MetricOperations:
     async def _fetch_histories(
         self, request: pb.GetMetricHistoryRequest
     ) -> dict[int, pb.GetMetricHistoryResponse]:
-        """Return each live node's response by node id. Raise a refusal only if none answers."""
+        """Request the metric history from all live nodes, and return the responses by node id.
+
+        A login, permission or unknown-topic error is raised only if no node has answered.
+        """
         answers: dict[int, pb.GetMetricHistoryResponse] = {}
         refusals: list[ClientError] = []
 

@@ -208,7 +208,10 @@ class MqttOperations(MessagingOperations):
     async def _list_up_to(
         self, limit: int | None, request: Any, kind: Any, field: str
     ) -> list[Any]:
-        """Return the entries of a list, without fetching pages beyond the limit."""
+        """Fetch pages of a listing until there are `limit` entries, and return those entries.
+
+        `kind` is the class of the responses, and `field` names their list of entries.
+        """
         found: list[Any] = []
         limit = None if limit is None else checked_count("limit", limit)
         while True:
@@ -236,7 +239,7 @@ def _check_filter(text: str) -> None:
 def _binding_arguments(
     topic_filter: str | None, to_topic: str | None, from_topic: str | None
 ) -> dict[str, Any]:
-    """Return the arguments of `declare_binding` for either direction."""
+    """Translate the arguments of `bind_mqtt` or `unbind_mqtt` to those of `declare_binding`."""
     filters = checked_filters(topic_filter=topic_filter, to_topic=to_topic, from_topic=from_topic)
     if filters.keys() == {"from_topic"}:
         kinds = {"source_kind": TOPIC, "destination_kind": EXCHANGE}

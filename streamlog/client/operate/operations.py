@@ -33,7 +33,7 @@ PROGRESS_TIMEOUT_MS: Final = 2_000.0
 
 
 class NodeCondition(StrEnum):
-    """The service state that an operator has set for a node."""
+    """Whether an operator has set a node to be active, in maintenance, or draining its replicas."""
 
     ACTIVE = "active"
     """The node is in normal service."""
@@ -60,7 +60,7 @@ def _checked_condition(name: NodeCondition | str) -> NodeCondition:
 
 
 def condition_from_wire(number: int) -> NodeCondition:
-    """Convert a condition from protobuf. An unknown one counts as active."""
+    """Convert a protobuf enum value to a `NodeCondition`. An unknown value counts as active."""
     return _FROM_WIRE.get(number, NodeCondition.ACTIVE)
 
 
@@ -136,7 +136,7 @@ class PartitionMove:
 
 
 class ClusterOperations:
-    """The base class of `Admin` for nodes and the placement of partitions."""
+    """The methods of `Admin` that take nodes in and out of service, and move partitions between them."""
 
     _metadata: ClusterMetadata
 
@@ -446,7 +446,7 @@ class ClusterOperations:
         return [moves[key] for key in sorted(moves)]
 
     async def _list_moves_at_node(self, address: str) -> list[PartitionMove]:
-        """Return the moves that one node knows, or none if it does not answer."""
+        """Ask one node for the partitions that are being moved. Return [] if it does not answer."""
         try:
             answer = await self._metadata.connections.to(address).unary(
                 pb.ListMovesRequest(), pb.ListMovesResponse, PROGRESS_TIMEOUT_MS
@@ -465,7 +465,7 @@ def _move_from_proto(move: pb.PartitionMove) -> PartitionMove:
 
 
 async def live_nodes(metadata: ClusterMetadata) -> dict[str, int]:
-    """Return the ids of the live nodes by address. Any user may ask. Raises ClientError."""
+    """Return the id of each live node, by its address. This needs no permission. Raises ClientError."""
     cluster = await metadata.call_any_node(
         GetMetadataRequest(), GetMetadataResponse, idempotent=True
     )

@@ -22,16 +22,17 @@ Bounds = Mapping[tuple[str, int], tuple[int, int]]
 
 
 async def bounds_of(admin: Admin, pairs: Sequence[tuple[str, int]]) -> Bounds:
-    """Return the current bounds of partitions. Raises ClientError or ValueError."""
+    """Look up the start and end offsets of partitions. Raises ClientError or ValueError."""
     starts = await admin.list_offsets(pairs, "earliest")
     ends = await admin.list_offsets(pairs, "latest")
     return {pair: (start.offset, ends[pair].offset) for pair, start in starts.items()}
 
 
 async def readable_bounds(admin: Admin, bounds: Bounds) -> Bounds:
-    """Limit each partition's end to its first open transaction, because reading further would wait.
+    """Lower each partition's end offset to the start of its oldest open transaction, if it has one.
 
-    `bounds` is a result of `bounds_of`. Raises ClientError.
+    A consumer that read further would wait for the transaction to end. `bounds` has each partition's
+    start and end offsets. Raises ClientError.
     """
     ends = {TopicPartition(*pair): end for pair, (_, end) in bounds.items()}
     found = await admin._look_up_records(ends, LOOKUP_TIMEOUT_MS)  # noqa: SLF001 - a part of the client
@@ -45,9 +46,10 @@ async def readable_bounds(admin: Admin, bounds: Bounds) -> Bounds:
 async def offsets_at(
     admin: Admin, consumer: Callable[[], Consumer], place: PositionSpec, bounds: Bounds
 ) -> Offsets:
-    """Resolve a position in each partition. An explicit offset may be outside the bounds.
+    """Convert a position (start, end, a time, the last N records or an offset) to partition offsets.
 
-    Raises ClientError.
+    `bounds` has the partitions with their start and end offsets. An explicit offset is returned even if
+    it is outside them. Raises ClientError.
     """
     match place.kind:
         case "start":
@@ -81,9 +83,9 @@ def describe_out_of_range(wanted: Offsets, bounds: Bounds) -> list[str]:
 def plan_offset_reset(
     known: Iterable[GroupPartitionLag], bounds: Bounds, wanted: Offsets
 ) -> list[dict[str, Any]]:
-    """Plan an offset reset: return a row per partition with its committed offset and its new one.
+    """Plan the reset of a consumer group: return each partition's committed and new offsets as a row.
 
-    The new offset is clipped to the partition's bounds.
+    The new offset is the `wanted` one, clipped to the partition's start and end.
     """
     committed = committed_offsets(known)
     owners = {(each.topic, each.partition): each.member_id or None for each in known}

@@ -19,9 +19,10 @@ POLL_INTERVAL_S: Final = 0.01
 
 
 async def wait_for_topic(admin: Admin, name: str, config: dict[str, str] | None) -> None:
-    """Wait until the nodes show the topic with these settings, or with None, no such topic.
+    """Wait until all nodes report these settings for a topic, or if `config` is None, its deletion.
 
-    The change is already committed, so nodes that fail or take longer than WAIT_MS are ignored.
+    The change is already committed, so nodes that fail or take longer than `PROPAGATION_TIMEOUT_MS` are
+    ignored.
     """
 
     async def is_current(node: NodeConnection) -> bool:

@@ -119,7 +119,7 @@ class SubjectConfig:
 
 
 class SchemaOperations:
-    """The base class of `Admin` for the schema registry."""
+    """The methods of `Admin` for the schema registry's subjects, versions and settings."""
 
     _metadata: ClusterMetadata
 
@@ -511,7 +511,10 @@ def _checked_schema_id(schema_id: int) -> int:
 
 
 def _version_number(version: int | str | None) -> int:
-    """Validate a version, and return its number for a request. 0 means the latest or the next one."""
+    """Validate a subject's version, and return its number for a request.
+
+    None and "latest" give 0, which means the latest version, or the next one when a schema is added.
+    """
     if version is None or version == "latest":
         return 0
     return checked_int("version", version, 1, ID_AND_VERSION_MAX)

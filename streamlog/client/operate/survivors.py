@@ -21,7 +21,7 @@ ANSWER_TIMEOUT_S: Final = 5.0
 
 @dataclass(frozen=True, slots=True)
 class Survivor:
-    """A surviving replica whose log the Raft group could continue with."""
+    """A replica that survived the loss of its majority, and is a candidate for a forced recovery."""
 
     node_id: int
     address: str
@@ -35,7 +35,10 @@ class Survivor:
 
     @property
     def position(self) -> tuple[int, int]:
-        """The last term and the end offset. A higher pair is better, and `end_slot` breaks a tie."""
+        """The last entry's term and the log's end offset. A higher pair means a more complete log.
+
+        If two replicas have the same pair, `end_slot` decides.
+        """
         return self.end_term, self.end_offset
 
     def __str__(self) -> str:
@@ -48,7 +51,7 @@ def _rank(survivor: Survivor) -> tuple[int, int, int]:
 
 @dataclass(frozen=True, slots=True)
 class SurvivorComparison:
-    """The replica that was chosen for a forced recovery, and what all other nodes report about theirs."""
+    """The replica chosen for a forced recovery, together with the other nodes' replicas to compare."""
 
     chosen: Survivor
     others: tuple[Survivor, ...] = ()
@@ -58,11 +61,11 @@ class SurvivorComparison:
     """The nodes that did not answer, and so may have any log."""
 
     def ranked(self) -> list[Survivor]:
-        """Return the survivors, best first. The chosen one wins a tie."""
+        """Return the surviving replicas, most complete log first. The chosen replica wins a tie."""
         return sorted((self.chosen, *self.others), key=_rank, reverse=True)
 
     def objection_of(self, other: Survivor) -> str:
-        """Return the reason against discarding another survivor, or "" if there is none."""
+        """Return why it may be unsafe to recover from the chosen replica and discard `other`, or ""."""
         if other.objection:
             return f"its node objects: {other.objection}"
         if not other.end_term and other.end_offset:
@@ -72,9 +75,9 @@ class SurvivorComparison:
         return ""
 
     def objections(self, passed_over: Collection[int] = ()) -> list[tuple[Survivor, str]]:
-        """Return the survivors that are not known to be worse than the chosen one, with reasons.
+        """Return the replicas that it may be unsafe to discard for the chosen one, each with the reason.
 
-        The best comes first. Nodes in `passed_over` are left out.
+        The most complete log comes first. The nodes whose ids are in `passed_over` are left out.
         """
         return [
             (each, objection)
@@ -86,10 +89,10 @@ class SurvivorComparison:
 async def find_survivors(
     planned: Recovery, address: str, ask: Callable[[str], Awaitable[Recovery]]
 ) -> SurvivorComparison:
-    """Ask every other node that the chosen node knows whether it has a replica, and how complete.
+    """Before a forced recovery, ask all other nodes whether they have a replica, and how complete it is.
 
     Args:
-        planned: The result of a dry run on the chosen node.
+        planned: The result of a dry run of the recovery on the chosen node.
         address: The address of the chosen node, as "host:port".
         ask: A function that makes a dry run at an address. It raises ClientError.
     """
@@ -122,7 +125,10 @@ async def find_survivors(
 async def _query_survivor(
     planned: Recovery, node: RecoveryNode, ask: Callable[[str], Awaitable[Recovery]]
 ) -> Survivor | str | None:
-    """Return a node's replica, or the reason why it is unusable, or None without an answer."""
+    """Make a dry run of a forced recovery on one node, and return that node's replica.
+
+    Return a text with the reason if the node has no usable replica, or None if it does not answer.
+    """
     try:
         async with asyncio.timeout(ANSWER_TIMEOUT_S):
             recovery = await ask(node.address)

@@ -11,7 +11,7 @@ ViewT = TypeVar("ViewT")
 
 
 def dataclass_from_proto(kind: type[ViewT], message: Message, **others: Any) -> ViewT:
-    """Build a dataclass from `others`, and from the message's fields with matching names."""
+    """Build a dataclass from a protobuf message's fields of the same names. `others` override them."""
     dataclass: Any = kind
     for field in fields(dataclass):
         if field.name not in others:

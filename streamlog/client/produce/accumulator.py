@@ -36,7 +36,10 @@ RESERVATION_BYTES_MAX: Final = 16 * 1024
 
 
 class Accumulator:
-    """Opens, grows and seals a producer's batches, within the memory limit `buffer_bytes`."""
+    """Manages a producer's record batches: their memory, their linger time, and when they are complete.
+
+    All batches together reserve at most `buffer_bytes`. Sealing a batch queues it for sending.
+    """
 
     def __init__(
         self,
@@ -69,9 +72,9 @@ class Accumulator:
         """The size of the next reservation. It is larger after a large record did not fit."""
 
     def open(self, queue: PartitionQueue, timestamp_ms: int | None) -> OutgoingRecordBatch:
-        """Open a batch whose first record has this timestamp, or the current time for None.
+        """Start a new batch for a partition. Raises BufferFull.
 
-        Raises BufferFull.
+        `timestamp_ms` is the timestamp of the batch's first record, or None for the current time.
         """
         now_ms = self.clock.wall_ms()
         if timestamp_ms is not None:
@@ -90,10 +93,10 @@ class Accumulator:
         return batch
 
     def grow_batch(self, batch: OutgoingRecordBatch, size_bytes: int) -> bool:
-        """Let a batch grow to this size, or return False if it is full. Raises BufferFull.
+        """Reserve memory for a batch to grow to `size_bytes`, or return False if the batch is full.
 
-        An empty batch accepts any record. A record that is larger than a full batch is therefore
-        sent alone, and if it is too large even when compressed, it fails alone.
+        An empty batch accepts any record. A record that is larger than a full batch is therefore sent
+        alone, and if it is too large even when compressed, it fails alone. Raises BufferFull.
         """
         full_bytes = self._full_bytes(batch.queue)
         needed_bytes = step_bytes = size_bytes - batch.reserved_bytes
@@ -129,7 +132,7 @@ class Accumulator:
         self._on_sealed(batch.queue)
 
     def seal_all(self) -> None:
-        """Seal every open batch."""
+        """Close every partition's open batch to further records, and queue it for sending."""
         for batch in self.unresolved_batches():
             if batch is batch.queue.open_batch:
                 self.seal(batch.queue)
@@ -139,7 +142,7 @@ class Accumulator:
         return list(self._unresolved)
 
     def release(self, batch: OutgoingRecordBatch) -> None:
-        """Return the memory of a resolved batch."""
+        """Free the buffer memory of a batch that was acknowledged, has failed, or stayed empty."""
         if self._unresolved.pop(batch, batch) is None:
             self.give(batch.reserved_bytes)
 
@@ -149,18 +152,18 @@ class Accumulator:
         self.reserved_bytes += size_bytes
 
     def give(self, size_bytes: int) -> None:
-        """Return reserved memory, and wake the callers of `wait_for_room` if there is enough."""
+        """Free reserved buffer memory, and wake the callers of `wait_for_room` if enough is free now."""
         self.reserved_bytes -= size_bytes
         if self._room_available is not None and self.has_room():
             self._room_available.set_result(None)
             self._room_available = None
 
     def has_room(self) -> bool:
-        """Return whether another batch may be opened."""
+        """Return whether the producer's buffer has enough free memory for the next record."""
         return self.reserved_bytes + self._next_reservation_bytes <= self.buffer_bytes
 
     async def wait_for_room(self) -> None:
-        """Wait until another batch may be opened."""
+        """Wait until the producer's buffer has enough free memory for the next record."""
         while not self.has_room():
             if self._room_available is None:
                 self._room_available = asyncio.get_running_loop().create_future()
@@ -184,9 +187,11 @@ class Accumulator:
         batch.reserved_bytes += step_bytes
 
     def _check_room(self, step_bytes: int, wanted_bytes: int) -> None:
-        """Raise BufferFull if `step_bytes` do not fit.
+        """Raise BufferFull if the producer's buffer has no room for `step_bytes` more.
 
-        `wanted_bytes` is what the next attempt will need, after all open batches have been sent.
+        In that case, the open batches stop lingering so that they free their memory. `wanted_bytes` is
+        the memory that the caller will need when it tries again, and `wait_for_room` waits for that
+        much.
         """
         if self.reserved_bytes + step_bytes > self.buffer_bytes and self.accepted_at_ms is None:
             if wanted_bytes > self.buffer_bytes:
@@ -213,7 +218,7 @@ class Accumulator:
             self._linger_timer = loop.call_later(delay_ms / 1000, self._on_linger)
 
     def _on_linger(self) -> None:
-        """End the linger time of the batches that are due now or within a millisecond."""
+        """Pass the open batches whose `linger_ms` is over, or ends within 1 ms, to the sender."""
         self._linger_timer = None
         due_ms = self.clock.monotonic_ms() - self._linger_ms + 1.0
         while self._lingering:

@@ -44,9 +44,9 @@ _ENTRY_TAG: Final = b"\x0a"
 def add_record(
     batch: OutgoingRecordBatch, record: RecordParts, headers: Sequence[tuple[str, bytes | None]]
 ) -> None:
-    """Add a record to a batch for `append_batch`, with `headers` before its own.
+    """Encode a record into the batch that `Producer.append_batch` builds.
 
-    Raises TypeError or ValueError.
+    The shared `headers` come before the record's own. Raises TypeError or ValueError.
     """
     index = batch.count
     stamp_ms = batch.default_timestamp_ms
@@ -72,7 +72,10 @@ class Compressor(Protocol):
 
     @property
     def offloads(self) -> bool:
-        """Whether to start as soon as a batch is full, instead of when it is sent."""
+        """Whether compression runs in another thread, and so should start as soon as a batch is full.
+
+        Otherwise, a batch is compressed when it is sent.
+        """
         ...
 
     def compress(self, content: bytes) -> bytes | Awaitable[bytes]:
@@ -81,7 +84,7 @@ class Compressor(Protocol):
 
 
 class ZstdCompressor:
-    """Compresses directly on the event loop, at 0.6 to 0.8 GB/s on level 1."""
+    """Compresses batches with zstd in the event loop's thread, at 0.6 to 0.8 GB/s on level 1."""
 
     offloads: Final = False
 
@@ -97,13 +100,19 @@ class ZstdCompressor:
 
 
 class BatchBuilder:
-    """Builds a producer's payloads. If the compressor fails, the payload is sent uncompressed."""
+    """Compresses the records of a producer's batches into their payloads.
+
+    If the compressor fails, the payload is sent uncompressed.
+    """
 
     def __init__(self, compressor: Compressor | None) -> None:
         self._compressor = compressor
 
     def prepare(self, batch: OutgoingRecordBatch) -> Awaitable[bytes] | None:
-        """Build the payload, or return an awaitable that the caller must pass to `finish`."""
+        """Compress a batch's records into its payload, and return None.
+
+        If the compressor is asynchronous, return its awaitable, which the caller must pass to `finish`.
+        """
         content = bytes(batch.content)
         batch.content.clear()
         batch.content_bytes = len(content)
@@ -123,7 +132,7 @@ class BatchBuilder:
         return compressed
 
     async def finish(self, batch: OutgoingRecordBatch, compressing: Awaitable[bytes]) -> None:
-        """Await the compressor, and set the payload."""
+        """Wait for an asynchronous compression that `prepare` started, and set the batch's payload."""
         content = batch.payload
         assert content is not None
         assert self._compressor is not None
@@ -140,7 +149,7 @@ class BatchBuilder:
     def _set_smaller_payload(
         self, batch: OutgoingRecordBatch, content: bytes, compressed: bytes
     ) -> None:
-        """Use the compressed payload only if it is smaller."""
+        """Set a batch's payload to the compressed bytes if they are smaller, or else to `content`."""
         smaller = len(compressed) < len(content)
         batch.payload = compressed if smaller else content
         batch.codec = CODEC_ZSTD if smaller else CODEC_NONE
@@ -148,7 +157,7 @@ class BatchBuilder:
 
 
 def frame_header(batch: OutgoingRecordBatch, routing_epoch: int) -> bytes:
-    """Serialize the producer's fields of a RecordBatch, up to where the payload's bytes begin."""
+    """Serialize a batch as a protobuf `RecordBatch`, up to but without the bytes of its payload."""
     payload = batch.payload
     assert payload is not None
     queue = batch.queue
@@ -172,7 +181,7 @@ def frame_header(batch: OutgoingRecordBatch, routing_epoch: int) -> bytes:
 
 
 def encode_produce_entry(batch: OutgoingRecordBatch, request_id: int) -> tuple[bytes, bytes]:
-    """Serialize a ProduceEntry of a request, as the bytes before the payload and the payload."""
+    """Serialize a batch as a `ProduceEntry` of a request, in two parts: the prefix and the payload."""
     header = batch.frame_header
     payload = batch.payload
     assert header is not None

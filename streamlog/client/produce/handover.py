@@ -36,7 +36,7 @@ QueuedSend = tuple[Callable[[], None], DeliveryCallback | None]
 
 
 class CrossThreadSendQueue:
-    """Connects `send_nowait` of the blocking producer to that of the asyncio producer."""
+    """Carries the blocking producer's `send_nowait` records to the event loop's thread, in order."""
 
     def __init__(
         self,
@@ -59,7 +59,10 @@ class CrossThreadSendQueue:
         self._task: asyncio.Task[None] | None = None
 
     def put(self, send: Callable[[], None], on_delivery: DeliveryCallback | None) -> None:
-        """Queue a record from any thread but the loop's. Raises BufferFull after `max_block_ms`."""
+        """Queue a function that sends one record. Any thread but the event loop's may call this.
+
+        It blocks while the queue is full, and raises BufferFull after `max_block_ms`.
+        """
         with self._room_condition:
             if len(self._waiting) >= HANDOVER_RECORDS_MAX and not self._room_condition.wait_for(
                 lambda: len(self._waiting) < HANDOVER_RECORDS_MAX, self._max_block_s
@@ -72,7 +75,10 @@ class CrossThreadSendQueue:
             self._append(send, on_delivery)
 
     def put_failed(self, error: Exception, on_delivery: DeliveryCallback | None) -> None:
-        """Queue the report of a record that could not be serialized. Raises as `put` does."""
+        """Queue a record's serialization error, so that it is reported like a failed delivery.
+
+        Raises BufferFull if the queue stays full for `max_block_ms`.
+        """
         self.put(lambda: self._report_failure(as_client_error(error), on_delivery), on_delivery)
 
     def _append(self, send: Callable[[], None], on_delivery: DeliveryCallback | None) -> None:
@@ -108,7 +114,7 @@ class CrossThreadSendQueue:
         await passed.wait()
 
     async def _fail_remaining(self) -> None:
-        """Fail the records for which the producer has had no room."""
+        """Fail the records that are still queued with ClientClosed, because `close` has timed out."""
         if self._task is not None:
             self._task.cancel()
             await asyncio.wait([self._task])
@@ -116,7 +122,10 @@ class CrossThreadSendQueue:
             self._report_failure(closed_error("producer"), on_delivery)
 
     async def _await_and_raise_losses(self, ending: Awaitable[None]) -> None:
-        """Await a flush or a close, and raise RecordsLost for its losses together with those here."""
+        """Await the producer's `flush` or `close`, and raise RecordsLost if any records have failed.
+
+        The error also counts the records that failed in this queue, before they reached the producer.
+        """
         lost = self._lost_count
         self._lost_count = 0
         first_error = self._first_error
@@ -167,4 +176,7 @@ class CrossThreadSendQueue:
 
 
 def _ignore_delivery(place: RecordMetadata | None, error: ClientError | None) -> None:
-    """Ignore the failure of a flush marker, whose waiter has already given up."""
+    """Do nothing. This is the delivery callback of the placeholder that a flush or a close queues.
+
+    It is called only after the wait for that placeholder has timed out.
+    """

@@ -44,11 +44,11 @@ class StreamOwner(Protocol):
     def next_batch(
         self, queue: PartitionQueue, stream: LeaderStream, limits: NodeHandshake
     ) -> OutgoingRecordBatch | None:
-        """Put the partition's next batch in flight and return it, or None if it has none now."""
+        """Mark the partition's next batch as in flight and return it, or None if none may be sent now."""
         ...
 
     def on_result(self, batch: OutgoingRecordBatch, result: ProduceResult) -> None:
-        """Handle the result of a batch."""
+        """Handle a leader's acknowledgement or error for a batch."""
         ...
 
     def on_throttled(self, address: str, throttled_ms: int) -> None:
@@ -69,7 +69,7 @@ class StreamOwner(Protocol):
 
 
 class _OpenStream:
-    """One Produce call, with its unanswered requests."""
+    """One open gRPC Produce call to a leader, with the batches that it has not answered yet."""
 
     def __init__(self, call: TransportStream, limits: NodeHandshake) -> None:
         self.call = call
@@ -82,7 +82,7 @@ class _OpenStream:
 
     @property
     def has_room(self) -> bool:
-        """Whether another batch may be sent."""
+        """Whether another batch may be sent, given the limits on unanswered batches and bytes."""
         return (
             len(self.unanswered) < UNANSWERED_BATCHES_MAX
             and self.unanswered_bytes < self.limits.produce_inflight_bytes_max
@@ -90,7 +90,7 @@ class _OpenStream:
 
 
 class LeaderStream:
-    """Sends batches to one leader, and opens a call whenever one is needed."""
+    """Sends a producer's batches to one leader over a gRPC Produce call, which it opens on demand."""
 
     def __init__(
         self,
@@ -121,12 +121,15 @@ class LeaderStream:
 
     @property
     def has_backlog(self) -> bool:
-        """Whether another batch would have to wait for earlier results."""
+        """Whether so many batches are unanswered or queued for this leader that a new one must wait."""
         unanswered = 0 if self._open_stream is None else len(self._open_stream.unanswered)
         return unanswered + len(self._ready_partitions) >= UNANSWERED_BATCHES_MAX
 
     def take_unsent(self) -> list[PartitionQueue]:
-        """Remove and return the waiting partitions, unless the stream is open."""
+        """Remove and return the partitions that wait for this leader, so that they can be rerouted.
+
+        Return [] if a call to the leader is open.
+        """
         if self._open_stream is not None:
             return []
         queues = list(self._ready_partitions)
@@ -134,9 +137,9 @@ class LeaderStream:
         return queues
 
     def stalled_since_ms(self) -> float | None:
-        """Return the time since which the oldest unanswered request has been first in line, or None.
+        """Return since when the leader has owed the answer to its oldest batch, or None if it owes none.
 
-        Time spent behind other requests does not count, because a quota can make it long.
+        Time that the batch spent behind earlier ones does not count, because a quota can make it long.
         """
         if self._open_stream is None or not self._open_stream.unanswered:
             return None

@@ -87,7 +87,10 @@ class RecordWithIdOrExpiry:
     def _try_append(
         self, batch: OutgoingRecordBatch, stamp_ms: int, accumulator: Accumulator
     ) -> bool:
-        """Add the record to a batch, or return False if it is full. An empty batch is never full."""
+        """Add this record to a batch and return True, or return False if the batch is full.
+
+        An empty batch always accepts the record.
+        """
         if batch.count == (IDS_PER_BATCH_MAX if self.record_id else RECORDS_MAX):
             return False
         encoded = self._encode(batch.count, stamp_ms - batch.first_timestamp_ms)

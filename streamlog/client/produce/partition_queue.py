@@ -77,9 +77,9 @@ DeliveryCallback = Callable[[RecordMetadata | None, ClientError | None], None]
 
 @dataclass(slots=True, eq=False)
 class OutgoingRecordBatch:
-    """Records of one partition that are stored atomically.
+    """A producer's batch of records for one partition, from its first record until its outcome.
 
-    The compiled codec also adds records, and accesses the attributes by name.
+    The leader stores it atomically. The C codec also adds records, and accesses the attributes by name.
     """
 
     queue: PartitionQueue
@@ -132,7 +132,7 @@ class OutgoingRecordBatch:
 
 @dataclass(slots=True, eq=False)
 class PartitionQueue:
-    """One partition's batches, and the state of sending them."""
+    """A producer's open, waiting and in-flight batches for one partition, with their sequence numbers."""
 
     topic: str
     topic_id: int
@@ -164,7 +164,7 @@ class PartitionQueue:
 
     @property
     def may_send(self) -> bool:
-        """Whether the next waiting batch may be sent now, provided there is a producer id."""
+        """Whether the next waiting batch may be sent now. The caller must also have a producer id."""
         return (
             bool(self.waiting)
             and not self.is_recovering
@@ -175,7 +175,7 @@ class PartitionQueue:
 
     @property
     def may_seal(self) -> bool:
-        """Whether the open batch's linger time has ended, and the batch could be sent next."""
+        """Whether to close the open batch for sending, as its `linger_ms` is over and it is next."""
         return self.overdue and not self.waiting and len(self.in_flight) < self.max_in_flight
 
     def take_next(self, now_ms: float) -> OutgoingRecordBatch:
@@ -201,7 +201,10 @@ class PartitionQueue:
         return batch
 
     def on_stored(self, batch: OutgoingRecordBatch) -> bool:
-        """Note that a batch was stored. Return whether `recover` is now due."""
+        """Note that the leader has acknowledged a batch, and return whether to call `recover` now.
+
+        That is so if an earlier batch failed, and no answer is outstanding any more.
+        """
         self._mark_answered(batch)
         self.in_flight.remove(batch)
         self.backoff.reset()
@@ -209,9 +212,10 @@ class PartitionQueue:
         return self._is_recovery_due()
 
     def on_failed(self, batch: OutgoingRecordBatch, error: ClientError) -> bool:
-        """Note that a batch failed or its answer was lost. Return whether `recover` is now due.
+        """Note that a batch failed or its answer was lost, and return whether to call `recover` now.
 
-        If the caller gives up on the batch, it must have resolved it.
+        That is so once no answer is outstanding. If the batch must not be retried, the caller must
+        already have reported its failure.
         """
         self._mark_answered(batch)
         batch.last_error = error
@@ -227,9 +231,10 @@ class PartitionQueue:
         return self.is_recovering and self.unanswered_count == 0
 
     def recover(self) -> list[tuple[OutgoingRecordBatch, ClientError]]:
-        """Requeue the unresolved batches, and return those that must fail, with their errors.
+        """After a failed send, move the in-flight batches back to the front of the queue for a retry.
 
-        All batches in flight must have been answered. Resolved ones are dropped here.
+        Return the batches that cannot be retried safely, with their errors. Batches whose outcome was
+        already reported are dropped. Call this only when no answer is outstanding.
         """
         order = list(self.in_flight)
         self.in_flight.clear()
@@ -261,7 +266,10 @@ class PartitionQueue:
         return left
 
     def _clear_unstored_sequences(self, order: list[OutgoingRecordBatch]) -> None:
-        """Remove the sequence numbers of all batches after the last one that may be stored."""
+        """Take back the sequence numbers of the trailing batches that the leader certainly did not store.
+
+        They get new numbers when they are sent again, so a batch that fails leaves no gap.
+        """
         if self.waiting and self.waiting[0].base_sequence != NO_SEQUENCE:
             return  # A batch that may have been stored comes after them.
         keep = 0
@@ -277,7 +285,10 @@ class PartitionQueue:
     def _continue_under_new_identity(
         self, order: list[OutgoingRecordBatch]
     ) -> list[tuple[OutgoingRecordBatch, ClientError]]:
-        """Drop the producer id if the first unresolved batch hit a sequence gap or was fenced."""
+        """Give up the producer id if the oldest failed batch hit a sequence gap or was fenced.
+
+        Return the batches that must not be retried under a new id, with their errors.
+        """
         head = next((batch for batch in order if not batch.is_resolved), None)
         if head is None or not self._is_identity_broken(head.last_error):
             return []

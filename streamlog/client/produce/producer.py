@@ -652,7 +652,11 @@ class Producer:
     async def _send_many(
         self, topic: str, records: Iterable[Sendable] | AsyncIterator[Sendable], count: int
     ) -> int:
-        """Send records, numbering them after the `count` that the same call has already sent."""
+        """Do the work of `send_many`, and return the total number of records buffered.
+
+        `count` is how many records the application's call has already buffered. Errors number the records
+        from there.
+        """
         is_one = isinstance(records, str | BYTES_LIKE) and not self._has_serializer
         if is_one or not isinstance(records, Iterable | AsyncIterable):
             raise TypeError(f"records are {type(records).__name__}; give a list, or use send")
@@ -729,7 +733,7 @@ class Producer:
         await self._send_when_room(send)
 
     async def _send_when_room(self, send: Callable[[], None]) -> None:
-        """Send as soon as there is room. Raises BufferFull after `max_block_ms`."""
+        """Call `send`, retrying while the buffer is full. Raises BufferFull after `max_block_ms`."""
         now_ms = self._environment.clock.monotonic_ms
         deadline_ms = None if self._max_block_ms is None else now_ms() + self._max_block_ms
         while True:
@@ -748,7 +752,7 @@ class Producer:
                     await self.room()
 
     def _serialized_parts(self, record: Sendable) -> RecordParts:
-        """Split a record into its parts, and serialize its key and value."""
+        """Split a record from `send_many` into key, value, timestamp and headers, and serialize it."""
         parts = parts_of(record, lists=not self._has_serializer)
         if not self._has_serializer:
             return parts
@@ -891,7 +895,10 @@ class Producer:
             return None
 
     async def _writer_within_max_block(self, topic: str) -> TopicWriter | UnloadedTopic:
-        """Return the topic's writer, or its `UnloadedTopic` buffer if `max_block_ms` passes first."""
+        """Wait up to `max_block_ms` for a topic's metadata, and return the topic's writer.
+
+        After the timeout, return the `UnloadedTopic` that buffers records until the metadata arrives.
+        """
         if self._max_block_ms is not None:
             with suppress(TimeoutError):
                 async with asyncio.timeout(self._max_block_ms / 1_000):

@@ -51,7 +51,7 @@ _HEADERS_HINT: Final = "give pairs of a name (str) and a value (bytes or None)"
 
 
 def length_prefix(length: int) -> bytes:
-    """Return the varint of a number, from the table if possible."""
+    """Encode a number as a protobuf varint. Small numbers come from a precomputed table."""
     return VARINTS[length] if length < RECORDS_MAX else varint(length)
 
 
@@ -65,7 +65,7 @@ def check_timestamp(timestamp: int | datetime) -> int:
 
 
 def timestamp_field(delta_ms: int) -> bytes:
-    """Encode the field `timestamp_delta_ms`, which is omitted for zero."""
+    """Encode a record's protobuf field `timestamp_delta_ms`. A delta of 0 gives no bytes."""
     if delta_ms == 0:
         return b""
     zigzag = delta_ms << 1 if delta_ms > 0 else (-delta_ms << 1) - 1
@@ -87,7 +87,10 @@ def copied_headers(headers: Headers) -> list[tuple[str, bytes | None]]:
 
 
 def _copy_header(header: Any) -> Any:
-    """Return an immutable copy of a header. An invalid one is left for the producer to refuse."""
+    """Return an immutable copy of a (name, value) header.
+
+    A malformed header is returned unchanged, so that the producer reports the error later.
+    """
     if not isinstance(header, tuple | list) or len(header) != 2:
         return header
     name, value = header
@@ -95,7 +98,7 @@ def _copy_header(header: Any) -> Any:
 
 
 def copy_if_buffer(value: Any) -> Any:
-    """Return a buffer's present content as bytes, and anything else as it is."""
+    """Copy a bytearray or a memoryview to immutable bytes. Return any other value unchanged."""
     return bytes(value) if isinstance(value, BYTES_LIKE) else value
 
 
@@ -105,7 +108,7 @@ def reusable_headers(headers: Headers | None) -> Headers | None:
 
 
 def encode_headers(headers: Headers) -> bytes:
-    """Encode the repeated field `headers`.
+    """Encode a record's headers as its repeated protobuf field `headers`.
 
     Raises ValueError if a limit is exceeded, or TypeError unless each header is a pair of a str and
     bytes or None.
@@ -139,9 +142,9 @@ def encode_headers(headers: Headers) -> bytes:
 
 
 def to_bytes(value: bytes | bytearray | memoryview) -> bytes:
-    """Convert a bytes-like object to bytes. Raises TypeError.
+    """Convert a bytes-like object to bytes. Raises TypeError for anything else.
 
-    The `len` of a memoryview is not always its size in bytes.
+    Callers need this to measure the value, because the `len` of a memoryview may count larger items.
     """
     return b"%b" % value  # type: ignore[str-format]  # mypy knows bytes only
 

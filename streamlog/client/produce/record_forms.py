@@ -16,7 +16,7 @@ _TUPLE_FORMS_TEXT = (
 
 
 class RecordParts(NamedTuple):
-    """The parts of a record, as `TopicWriter.send_nowait` takes them."""
+    """The value, key, timestamp and headers of a record to send."""
 
     value: Any
     key: Any = None
@@ -25,9 +25,9 @@ class RecordParts(NamedTuple):
 
 
 def parts_of(record: Sendable, *, lists: bool) -> RecordParts:
-    """Split a record into its parts. Raises TypeError.
+    """Unpack a record given as a bare value or as a tuple `(key, value, …)`. Raises TypeError.
 
-    With `lists`, a list counts as a tuple, and not as a value for a serializer.
+    With `lists`, a list is unpacked like a tuple. Otherwise it is a value for a serializer.
     """
     if not isinstance(record, tuple | list if lists else tuple):
         return RecordParts(record)
@@ -38,7 +38,10 @@ def parts_of(record: Sendable, *, lists: bool) -> RecordParts:
 
 
 def with_record_context(error: Exception, where: str) -> Exception:
-    """Return the error with `where` added, which names the failed record and the fate of the others."""
+    """Return the error with the text `where` added to its message or its notes.
+
+    That text says which record of a `send_many` or `append_batch` failed, and what became of the others.
+    """
     if type(error) in (TypeError, ValueError):
         return type(error)(f"{where}: {error}")
     if isinstance(error, SchemaMismatch):

@@ -77,14 +77,17 @@ class SendPolicy:
 
 @dataclass(slots=True)
 class LostRecordCount:
-    """Counts the records without a callback that have failed since the last report."""
+    """Counts the failed records that had no delivery callback, until `flush` or `close` reports them."""
 
     records: int = 0
     first_error: ClientError | None = None
 
 
 class ProducerSender:
-    """Sends the batches that the accumulator seals. It is the `StreamOwner` of all leader streams."""
+    """Routes a producer's complete batches to their partitions' leaders, and retries or fails them.
+
+    It keeps one `LeaderStream` per leader, and implements `StreamOwner` for them.
+    """
 
     accumulator: Accumulator
     """The accumulator. It is set once, right after both objects are created."""
@@ -135,7 +138,10 @@ class ProducerSender:
         return bool(self._transactional_id)
 
     def begin_transaction(self, transactional_id: str, identity: ProducerIdentity) -> None:
-        """Send all further batches in this transaction. All earlier ones must have been stored."""
+        """Send all further batches as part of a transaction, with this producer id and epoch.
+
+        All earlier batches must have been acknowledged.
+        """
         self._transactional_id = transactional_id
         self._identity = identity
         for queue in self._in_transaction:
@@ -144,7 +150,7 @@ class ProducerSender:
         self._in_transaction.clear()
 
     async def close(self) -> None:
-        """Stop sending, and fail the unresolved batches with ClientClosed."""
+        """Stop sending, and fail all unacknowledged batches with ClientClosed."""
         self._closed = True
         await self._tasks.close()
         for stream in self._streams.values():
@@ -154,7 +160,7 @@ class ProducerSender:
         self._fail_all(closed_error("producer"))
 
     def on_defect(self, error: BaseException) -> None:
-        """Fail all batches and stop sending, because a task has died."""
+        """Fail all batches with ClientDefect and stop sending, because a background task has crashed."""
         if not self._closed:
             self._closed = True
             broken = client_defect_error("producer", error)
@@ -170,7 +176,7 @@ class ProducerSender:
     # From the accumulator --------------------------------------------------------------------
 
     def on_sealed(self, queue: PartitionQueue) -> None:
-        """Start to send a newly sealed batch."""
+        """Start to send the partition's newest batch, which was just closed to further records."""
         if self._offload and not self._closed and not queue.waiting[-1].has_ids:
             self._build_payload(queue.waiting[-1])
         self.submit_if_ready(queue)
@@ -207,7 +213,10 @@ class ProducerSender:
         stream.submit(queue)
 
     def _send_overdue(self, queue: PartitionQueue) -> None:
-        """Seal the open batch now, or leave it open until its turn if the leader has a backlog."""
+        """Send a partition's open batch, whose `linger_ms` is over.
+
+        If the leader has a backlog, the batch stays open and keeps filling until the stream can send it.
+        """
         address = self._metadata.leader_address(queue.topic_id, queue.partition)
         stream = self._streams.get(address or "")
         if stream is not None and stream.has_backlog:
@@ -224,7 +233,10 @@ class ProducerSender:
     def next_batch(
         self, queue: PartitionQueue, stream: LeaderStream, limits: NodeHandshake
     ) -> OutgoingRecordBatch | None:
-        """Put the partition's next batch for this leader in flight, and return it with a header."""
+        """Mark the partition's next batch as in flight, and return it ready for sending on `stream`.
+
+        Return None if no batch may be sent now, or if the partition has another leader.
+        """
         if self._metadata.leader_address(queue.topic_id, queue.partition) != stream.address:
             self.submit_if_ready(queue)
             return None
@@ -265,7 +277,7 @@ class ProducerSender:
         return None
 
     def on_result(self, batch: OutgoingRecordBatch, result: ProduceResult) -> None:
-        """Resolve or retry a batch according to its leader's answer."""
+        """Handle a leader's answer for a batch: report its success or its failure, or retry it."""
         queue = batch.queue
         if not result.HasField("error"):
             self._resolve(batch, result.base_offset, result.append_time_ms, result.offsets)
@@ -287,7 +299,7 @@ class ProducerSender:
             self.submit_if_ready(queue)
 
     def on_throttled(self, address: str, throttled_ms: int) -> None:
-        """Extend the timeout of every batch for this leader by the time that a quota has taken."""
+        """Extend the delivery timeout of this leader's batches by the delay that a quota has caused."""
         now_ms = self._clock.monotonic_ms()
         for batch in self.accumulator.unresolved_batches():
             queue = batch.queue
@@ -302,7 +314,10 @@ class ProducerSender:
             self._recover(queue)
 
     def on_unreachable(self, queues: Sequence[PartitionQueue], error: ClientError) -> None:
-        """Back off from an unreachable leader, or fail the waiting batches after a denial."""
+        """Retry these partitions later, because no stream to their leader could be opened.
+
+        After a login, permission or TLS error, fail their waiting batches instead.
+        """
         for queue in queues:
             self._seal_overdue(queue)
             if is_access_error(error):
@@ -354,13 +369,13 @@ class ProducerSender:
             self._start_backoff(queue, failure)
 
     def _is_redirected(self, queue: PartitionQueue, error: ClientError) -> bool:
-        """Record the leader that the error names, and return whether it is a new one."""
+        """Cache the leader that a NOT_LEADER error names, and return whether that leader is new."""
         return error.reason == Reason.NOT_LEADER.name and self._metadata.note_not_leader(
             queue.topic_id, queue.partition, error
         )
 
     def _start_backoff(self, queue: PartitionQueue, error: ClientError) -> None:
-        """Pause a partition for its backoff, or until another leader is known."""
+        """Pause a partition after an error, until its retry delay ends or its leader changes."""
         if queue.blocked or self._closed:
             return
         queue.blocked = True
@@ -486,7 +501,7 @@ class ProducerSender:
                 self.submit_if_ready(queue)
 
     async def _housekeeping_loop(self) -> None:
-        """Expire overdue batches, and cancel streams that do not answer."""
+        """Periodically fail batches past `delivery_timeout_ms`, and cancel streams that do not answer."""
         shortest_ms = min(self._policy.delivery_timeout_ms, self._policy.request_timeout_ms)
         period_ms = max(5.0, min(HOUSEKEEPING_MS_MAX, shortest_ms / 10))
         while True:

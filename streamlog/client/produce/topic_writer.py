@@ -87,9 +87,10 @@ class TopicWriter:
         self.bind(view)
 
     def bind(self, view: CachedTopic) -> list[PartitionQueue]:
-        """Apply newer metadata. If the topic was recreated, return the old partition queues.
+        """Update the writer's partitions and limits from newer metadata of its topic.
 
-        The caller must move their waiting batches to the new topic's queues.
+        If the topic was recreated, return the old topic's partition queues, and otherwise []. The caller
+        must move their waiting batches to the new topic's queues.
         """
         abandoned: list[PartitionQueue] = []
         if view.topic_id != self.topic_id:
@@ -246,7 +247,7 @@ class TopicWriter:
             batch.max_timestamp_ms = stamp_ms
 
     def send_with_id_or_expiry(self, record: RecordWithIdOrExpiry) -> None:
-        """Add a record that has an id or an expiry, as `send_nowait` does for others."""
+        """Add a record that has a deduplication id or an expiry time to a batch of its partition."""
         self._loop_guard.check()
         if self.closed_error is not None:
             raise self.closed_error
@@ -263,9 +264,9 @@ class TopicWriter:
         record.add_to(queue, self._accumulator)
 
     def send_range_compiled(self, records: Sequence[Sendable], start: int, stop: int) -> int:
-        """Add as many of `records[start:stop]` as the compiled codec takes in one call.
+        """Add `records[start:stop]` to their batches with the C codec, as far as it can handle them.
 
-        Return the index of the first record that it declined, which needs `send_nowait`.
+        Return the index of the first record that was not added. The caller sends it with `send_nowait`.
         """
         if compiled.codec is None or get_ident() != self._loop_guard.thread:
             return start
@@ -277,7 +278,7 @@ class TopicWriter:
         )
 
     def _choose_sticky_partition(self) -> None:
-        """Move keyless records to the one of the next few partitions that has the shortest queue."""
+        """Switch the partition for records without a key to the least busy of the next few partitions."""
         count = len(self._queues)
         best = min(
             range(1, min(_STICKY_CANDIDATES_MAX, count) + 1),
@@ -287,7 +288,10 @@ class TopicWriter:
         self._sticky_queue = self._queues[self._sticky_partition]
 
     def on_batch_sealed(self, queue: PartitionQueue, size_bytes: int, now_ms: float) -> None:
-        """Count a sealed batch, and move keyless records to another partition if that is due."""
+        """Note a completed batch, and switch the partition for records without a key if it is time.
+
+        That happens once the current partition has had enough bytes or time, or has batches queued up.
+        """
         if queue is not self._sticky_queue:
             return
         self._sticky_bytes += size_bytes
@@ -321,7 +325,7 @@ def batch_too_large_error(count: int, size_bytes: int) -> ClientError:
 
 
 def _content_bytes_max(view: CachedTopic) -> int:
-    """Return the content size that fits into a batch of the topic even without compression."""
+    """Return how many bytes of uncompressed records fit into one batch under the topic's size limit."""
     if not view.batch_bytes_max:
         return BATCH_CONTENT_BYTES_MAX
     return view.batch_bytes_max - PREFIX_BYTES

@@ -26,7 +26,7 @@ delete such a record at once.
 
 
 class TopicWriters:
-    """Loads topics for one producer, and keeps their writers."""
+    """Keeps a producer's `TopicWriter` for each topic, and loads the metadata of new topics."""
 
     def __init__(
         self,
@@ -65,7 +65,10 @@ class TopicWriters:
         self._closed_error: ClientError | None = None
 
     def get_or_start_loading(self, topic: str) -> UnloadedTopic:
-        """Return a topic's holding area, and start to load it. Raises TypeError or ValueError."""
+        """Return the buffer for a topic whose metadata is missing, and start to fetch that metadata.
+
+        Raises TypeError or ValueError for an invalid name.
+        """
         unloaded = self._unloaded.get(topic_name(topic))
         if unloaded is None:
             unloaded = self._unloaded[topic] = UnloadedTopic(
@@ -83,11 +86,11 @@ class TopicWriters:
 
     @property
     def waiting_records(self) -> int:
-        """The number of records whose topics are not loaded yet."""
+        """The number of records that are buffered until their topics' metadata arrives."""
         return sum(unloaded.records for unloaded in self._unloaded.values())
 
     async def wait_for_held_records(self) -> None:
-        """Wait until every record that is held now has reached its writer or has failed."""
+        """Wait until each record that now waits for its topic's metadata is in a batch or has failed."""
         for unloaded in list(self._unloaded.values()):
             await unloaded.wait_for_held_records()
 
@@ -98,7 +101,7 @@ class TopicWriters:
             writer.closed_error = error
 
     def fail(self, error: ClientError) -> None:
-        """Refuse new records, and fail the held ones."""
+        """Refuse new records with `error`, and fail those that wait for their topic's metadata."""
         for unloaded in self._unloaded.values():
             if unloaded.writer is not None:
                 unloaded.writer.closed_error = error
@@ -106,7 +109,7 @@ class TopicWriters:
         self.refuse_new_records(error)
 
     async def close(self, error: ClientError) -> None:
-        """Stop loading topics, and fail the held records."""
+        """Stop fetching topics' metadata, and fail the records that wait for it with `error`."""
         await self._tasks.close()
         self.fail(error)
 
@@ -120,7 +123,10 @@ class TopicWriters:
         return abandoned
 
     def on_batch_sealed(self, queue: PartitionQueue) -> None:
-        """Notify the writer of a sealed batch, and warn once about implausible timestamps."""
+        """Notify the topic's writer of a completed batch, and check the batch's newest timestamp.
+
+        Once per topic, warn if the timestamp seems to be in seconds, or is older than the retention.
+        """
         writer = self.known.get(queue.topic)
         if writer is None and queue.topic in self._unloaded:
             writer = self._unloaded[queue.topic].writer
@@ -153,13 +159,19 @@ class TopicWriters:
         return [*self.known.values(), *(writer for writer in handed if writer is not None)]
 
     def _destination_for(self, topic: str) -> TopicWriter | UnloadedTopic:
-        """Return the writer or the buffer for a topic's next record. Raises ClientError if closed."""
+        """Return the topic's writer, or the buffer that takes its records until its metadata arrives.
+
+        Raises ClientError if the producer is closed or has failed.
+        """
         if self._closed_error is not None:
             raise self._closed_error
         return self.known.get(topic) or self.get_or_start_loading(topic)
 
     async def _load(self, topic: UnloadedTopic) -> None:
-        """Load a topic while anything waits for it. After a failure, the next record tries again."""
+        """Fetch a topic's metadata, and register its writer.
+
+        If that fails, the topic is forgotten, so that its next record starts another attempt.
+        """
         writer = await topic.load()
         del self._unloaded[topic.name]
         if writer is not None:

@@ -44,7 +44,7 @@ YIELD_EVERY_RECORDS: Final = 1_024
 
 @dataclass(slots=True)
 class _HeldEntry:
-    """A held record, or a caller that waits for the writer."""
+    """A record, or a call of `wait_for_writer`, that waits for its topic's metadata."""
 
     since_ms: float
     records: int
@@ -99,7 +99,7 @@ class UnloadedTopic:
 
     @property
     def records(self) -> int:
-        """The number of held records."""
+        """The number of records that wait for the topic's metadata."""
         return sum(waiting.records for waiting in self._waiting)
 
     def send_nowait(
@@ -112,9 +112,9 @@ class UnloadedTopic:
         partition: int | None = None,
         on_delivery: DeliveryCallback | None = None,
     ) -> None:
-        """Hold a record for `TopicWriter.send_nowait`.
+        """Buffer a record until the topic's metadata arrives, for `TopicWriter.send_nowait`.
 
-        Errors that depend on the topic's metadata are reported later, as failed deliveries.
+        Errors that depend on the metadata are reported later, as failed deliveries.
         """
         if not callable(on_delivery):
             check_functions(on_delivery=on_delivery)
@@ -145,7 +145,7 @@ class UnloadedTopic:
         self._hold_record(size_bytes, send, on_delivery)
 
     def send_with_id_or_expiry(self, record: RecordWithIdOrExpiry) -> None:
-        """Hold a record for `TopicWriter.send_with_id_or_expiry`."""
+        """Buffer a record with a deduplication id or an expiry until the topic's metadata arrives."""
         if self._has_ended:
             self._destination_for(self.name).send_with_id_or_expiry(record)
             return
@@ -179,7 +179,7 @@ class UnloadedTopic:
         return await future
 
     async def wait_for_held_records(self) -> None:
-        """Wait until every record that is held now has reached the writer or has failed."""
+        """Wait until each record that is buffered now has reached the topic's writer or has failed."""
         if self._waiting:
             last = self._waiting[-1]
             if last.ended is None:
@@ -187,15 +187,16 @@ class UnloadedTopic:
             await asyncio.shield(last.ended)
 
     def fail_all(self, error: ClientError) -> None:
-        """Fail all held records, and accept no more."""
+        """Fail all records that wait for the topic's metadata, and buffer no more."""
         self._has_ended = True
         while self._waiting:
             self._fail_next(error)
 
     async def load(self) -> TopicWriter | None:
-        """Request the topic's metadata for as long as anything waits for it.
+        """Fetch the topic's metadata, create its writer, and pass the buffered records to the writer.
 
-        Return the writer after it has received the held records, or None if loading failed.
+        The fetch is retried while any record or caller still waits. Return the writer, or None if they
+        have all failed.
         """
         while self._waiting:
             try:
@@ -216,7 +217,7 @@ class UnloadedTopic:
         return None
 
     def _fail_timed_out(self, error: ClientError) -> None:
-        """Fail the oldest held record, and all others that have waited long enough."""
+        """After a failed metadata request, fail the oldest record and any others that timed out."""
         wait_ms = self._metadata_timeout_ms if error.retriable else 0.0
         if error.reason == Reason.UNKNOWN_TOPIC.name:
             wait_ms = self._metadata.policy.unknown_topic_wait_ms

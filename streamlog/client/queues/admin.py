@@ -133,7 +133,7 @@ class QueueDescription:
 
 
 class QueueOperations:
-    """The base class of `Admin` for queues."""
+    """The methods of `Admin` that create, change, describe and delete queues."""
 
     _metadata: ClusterMetadata
 
@@ -213,7 +213,7 @@ class QueueOperations:
         return (await call_queue_service(self._metadata, request, pb.CreateQueueResponse)).created
 
     async def _require_topic(self, name: str) -> None:
-        """Raise TopicUnknown if the topic is missing and the user is allowed to know that."""
+        """Raise TopicUnknown if a topic does not exist. Do nothing if the user may not describe it."""
         request = DescribeTopicRequest(name=name)
         describe = partial(
             self._metadata.call_any_node, request, DescribeTopicResponse, idempotent=True
@@ -226,7 +226,10 @@ class QueueOperations:
                 await describe()
 
     async def _create_topics_of(self, request: pb.CreateQueueRequest, partitions: int) -> None:
-        """Create the missing topics of a new queue, whose definition a node has otherwise accepted."""
+        """Create the missing topics that a new queue reads, after a node has accepted the rest.
+
+        Raises QueueExists if a queue of that name already reads other topics.
+        """
         topics = list(dict.fromkeys(each.topic for each in request.definition.bindings))
         with suppress(QueueUnknown):
             existing = await self.describe_queue(request.queue)
@@ -367,10 +370,10 @@ class QueueOperations:
 async def validate_queue(
     admin: QueueOperations, name: str, bindings: Iterable[Binding], settings: Mapping[str, str]
 ) -> None:
-    """Raise ClientError unless the caller may give a new or an existing queue this definition.
+    """Check a queue's definition at a node without creating anything. Raises ClientError if refused.
 
-    Its topics need not exist yet. A node checks the definition, the permissions and the cluster
-    version before it looks for the topics and the queue.
+    The queue may already exist, and its topics need not. That works because a node checks the
+    definition, the permissions and the cluster version before it looks for the topics and the queue.
     """
     definition = _queue_definition(None, bindings, settings, None)
     request = pb.CreateQueueRequest(queue=name, definition=definition, validate_only=True)

@@ -26,9 +26,10 @@ def threaded_handler(
     time_limit_s: float | None = None,
     on_stuck: Callable[[Message[Any]], object] | None = None,
 ) -> Callable[[Message[Any]], Any]:
-    """Return a coroutine function that calls the handler in a thread.
+    """Wrap a blocking message handler in a coroutine function that runs it in one of `threads`.
 
-    Messages are given the blocking `queue`, so that their methods block too.
+    If the blocking `queue` is given, each message is bound to it, so that calls such as `message.ack()`
+    block too.
     """
     stuck: list[HandlerCall] = []
 

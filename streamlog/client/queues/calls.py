@@ -25,8 +25,8 @@ async def call_queue_service(
 ) -> ResponseT:
     """Send a request of QueueService or ScheduleService to any node. Raises ClientError.
 
-    A Receive whose response is lost is repeated. Its messages return when their leases end.
-    `ClusterMetadata.call_any_node` describes `on_repeat` and `on_failure`.
+    A Receive whose response is lost is repeated. The messages in the lost response are delivered again
+    when their leases end. `ClusterMetadata.call_any_node` describes `on_repeat` and `on_failure`.
     """
     return await metadata.call_any_node(
         request,

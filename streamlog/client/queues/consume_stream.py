@@ -42,6 +42,8 @@ PollAnswer = pb.ConsumeResponse | QueueUnknown | None
 
 
 class _Poll(NamedTuple):
+    """A pending request for messages on the stream, with the callback that receives its response."""
+
     wait_ms: int
     answer: Callable[[PollAnswer], None]
 
@@ -80,19 +82,19 @@ class ConsumeStream:
         """The shortest `results_wait_ms` of the settlements that wait to be sent, or None."""
 
     def open_soon(self) -> None:
-        """Connect in the background, unless that is under way."""
+        """Start to connect to the queue's coordinator in the background, unless already started."""
         if self._connect_task is None or self._connect_task.done():
             self._connect_task = asyncio.get_running_loop().create_task(self._keep_open())
 
     def poll(self, count: int, wait_ms: int, answer: Callable[[PollAnswer], None]) -> None:
-        """Ask an open stream for messages. `answer` is called once."""
+        """Request up to `count` messages on the open stream. `answer` gets the response, once."""
         self._poll = _Poll(wait_ms, answer)
         self._request.credit = count
         self._request.wait_ms = wait_ms
         self._wake_writer()
 
     def end_poll(self) -> None:
-        """End the current poll now. It returns the messages that are already in transit, if any."""
+        """Withdraw the pending request for messages. Its callback still gets any that are in transit."""
         if self._poll is not None and self._request.credit:
             self._request = pb.ConsumeRequest()
             self._answer_poll(None)
@@ -115,7 +117,10 @@ class ConsumeStream:
             self._wake_writer()
 
     def abort_stream(self) -> None:
-        """Break the stream. The coordinator releases the messages that it has not sent."""
+        """Cancel the gRPC stream, and hand back the unanswered settlements to be sent by unary calls.
+
+        The coordinator releases the messages that it has not sent yet.
+        """
         stream = self._stream
         self._stream = None
         self.is_open = False
@@ -138,7 +143,7 @@ class ConsumeStream:
     # Connecting.
 
     async def _keep_open(self) -> None:
-        """Open streams, one after another, until one is idle or too many attempts have failed.
+        """Keep a stream to the queue's coordinator open, until it is idle or too many attempts fail.
 
         This reconnects even while the worker is busy, because a new coordinator waits for the worker to
         report which messages it holds.
@@ -167,7 +172,10 @@ class ConsumeStream:
                 await asyncio.sleep(backoff.next_ms() / 1_000)
 
     async def _run_stream(self, connection: NodeConnection) -> ClientError | None:
-        """Run one stream until it ends. Return the error that ended it, or None if it fell silent."""
+        """Open a stream to this node, and exchange requests and responses until the stream ends.
+
+        Return the error that ended it, or None if the node stopped answering or the stream was idle.
+        """
         loop = asyncio.get_running_loop()
         tasks = list[asyncio.Task[ClientError | None]]()
         try:
@@ -195,7 +203,10 @@ class ConsumeStream:
         return None
 
     async def _wait_until_silent_or_idle(self) -> None:
-        """Return when the stream is silent or unused. A blocked event loop counts as one second."""
+        """Wait until the coordinator's answer is overdue, or the stream has long been unused.
+
+        Time is counted in one-second sleeps, so a blocked event loop counts as only one second.
+        """
         while True:
             await asyncio.sleep(1)
             self._quiet_s += 1
@@ -279,7 +290,7 @@ class ConsumeStream:
                 request = self._next_request()
 
     def _next_request(self) -> pb.ConsumeRequest:
-        """Build one request from the pending credit and settlements.
+        """Build the next request from the unsent poll and the unsent settlements.
 
         Consecutive acknowledgements are merged, because the coordinator handles them at once.
         """

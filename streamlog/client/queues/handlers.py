@@ -62,11 +62,13 @@ _BACKGROUND_CLOSE_TASKS: Final[set[asyncio.Task[None]]] = set()
 
 
 class _Queue(MessageSource[Awaitable[bool]], Protocol):
+    """The methods of `Queue` that a `QueueHandlerRun` uses to receive and settle messages."""
+
     async def receive(self, count: int, *, timeout_ms: float | None) -> list[Message[Any]]: ...
 
 
 class HandlerAbandoned(asyncio.CancelledError):
-    """The wait for a handler was cancelled, but the handler still runs in its thread."""
+    """Raised when a worker stops waiting for a blocking handler that still runs in its thread."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,7 +90,7 @@ class RunOptions:
         final: object,
         run_alone: RunAlone | None = None,
     ) -> RunOptions:
-        """Check the arguments, and return them as options. Raises TypeError, ValueError."""
+        """Validate the arguments of `Queue.run`, and return them. Raises TypeError or ValueError."""
         check_functions(run_alone=run_alone)
         concurrency = checked_int("concurrency", concurrency, 1, CONCURRENCY_MAX)
         extend_ms = as_ms(extend_ms)
@@ -106,9 +108,9 @@ class RunOptions:
 
 
 def close_in_background(close: Coroutine[Any, Any, None]) -> None:
-    """Run a close that a handler has requested in a separate task.
+    """Run the `close` of a queue or a client in a separate task, because a handler has called it.
 
-    Closing waits for the handlers, so the handler itself cannot wait for it.
+    Closing waits for the running handlers, so a handler that awaited it would wait for itself.
     """
     task = asyncio.get_running_loop().create_task(close, context=Context())
     _BACKGROUND_CLOSE_TASKS.add(task)
@@ -118,7 +120,7 @@ def close_in_background(close: Coroutine[Any, Any, None]) -> None:
 class QueueHandlerRun:
     """Receives a queue's messages and runs the application's handler on them, for one `Queue.run`.
 
-    With `times_itself`, the handler enforces the time limit on its own.
+    With `times_itself`, this class does not apply the `time_limit`, because the handler's wrapper does.
     """
 
     def __init__(
@@ -180,7 +182,10 @@ class QueueHandlerRun:
             raise self._error
 
     def stop(self, error: BaseException | None = None) -> None:
-        """Take no more messages. The run raises the first `error` when its handlers have ended."""
+        """Stop receiving messages, and let the running handlers finish.
+
+        `run` then raises the first `error` that was passed here, if any.
+        """
         self._is_stopping = True
         self._error = self._error or error
         if self._receive_task is not None:
@@ -188,7 +193,10 @@ class QueueHandlerRun:
         self._changed.set()
 
     def cancel(self) -> None:
-        """Stop, and cancel the running handlers. Their messages are redelivered once they have ended."""
+        """Stop receiving, and cancel the running handlers.
+
+        Each message is delivered again once its handler has ended.
+        """
         self.stop()
         if not self._is_cancelled:
             self._is_cancelled = True
@@ -196,7 +204,10 @@ class QueueHandlerRun:
                 task.cancel()
 
     async def _wait_until(self, condition: Callable[[], bool]) -> None:
-        """Wait for a condition. After `cancel`, the cluster gets only CANCEL_S to answer."""
+        """Wait until `condition` is true.
+
+        Once the run is cancelled and its handlers have ended, give up after `CANCEL_TIMEOUT_S`.
+        """
         give_up_at_s = None
         while not condition():
             if give_up_at_s is None and self._is_cancelled and not self._handler_tasks:
@@ -209,7 +220,10 @@ class QueueHandlerRun:
                 return
 
     async def _receive_loop(self) -> None:
-        """Receive messages for free handlers. Outages are retried once the cluster has answered."""
+        """Receive messages whenever a handler slot is free, and start a handler for each.
+
+        An error of the first receive ends the run. Later, retriable errors are logged and retried.
+        """
         timeout_ms: int | None = 0
         while True:
             while not self._free_slots:
@@ -236,7 +250,7 @@ class QueueHandlerRun:
                 self._start_task(self._handle(message))
 
     def _pick_message_to_run_alone(self, messages: list[Message[Any]]) -> Message[Any] | None:
-        """Show each message to `run_alone`, and return the first one that it chooses."""
+        """Call the application's `run_alone` on each message, and return the first that it selects."""
         if (run_alone := self._options.run_alone) is None:
             return None
         try:
@@ -319,7 +333,7 @@ class QueueHandlerRun:
         return error
 
     async def _settle_by_outcome(self, message: Message[Any], error: BaseException | None) -> None:
-        """Settle a message according to how its handler ended."""
+        """Acknowledge a message whose handler returned. After an `error`, nack, reject or release it."""
         queue = self._queue
         if error is None:
             await self._await_settlement(message, self._acknowledge(message))
@@ -381,7 +395,7 @@ class QueueHandlerRun:
 
 
 def _is_request_to_stop(error: BaseException) -> bool:
-    """Return whether the handler ended the worker without reporting a failure."""
+    """Return whether a handler's exception is a clean stop: Ctrl-C, or `sys.exit` with success."""
     if isinstance(error, SystemExit):
         return not error.code
     return isinstance(error, KeyboardInterrupt)

@@ -21,7 +21,7 @@ ID_HEADER: Final = "streamlog.message_id"
 
 
 def duration_ms(name: str, duration: Duration | None, most_ms: int = DURATION_MS_MAX) -> int | None:
-    """Convert a duration to milliseconds. Raises TypeError, ValueError."""
+    """Convert seconds or a timedelta to milliseconds. Raises TypeError or ValueError."""
     if duration is None:
         return None
     seconds = duration.total_seconds() if isinstance(duration, timedelta) else duration
@@ -30,18 +30,18 @@ def duration_ms(name: str, duration: Duration | None, most_ms: int = DURATION_MS
 
 
 def error_text(error: object) -> str:
-    """Describe an error briefly enough for a header."""
+    """Return an error's type and message, shortened to fit into a header of a dead letter or a reply."""
     text = f"{type(error).__name__}: {error}" if isinstance(error, BaseException) else str(error)
     return text[:ERROR_CHARACTERS_MAX].encode(errors="replace").decode()
 
 
 def position_id(topic: str, partition: int, offset: int) -> str:
-    """Return the id of the message that is stored at this position."""
+    """Return "TOPIC/PARTITION/OFFSET", which is the id of the queue message that is stored there."""
     return f"{topic}/{partition}/{offset}"
 
 
 class MessageSource(Protocol[Result]):
-    """The queue that a message came from: an asyncio or a blocking one."""
+    """The methods with which a `Message` settles itself at its asyncio or blocking `Queue`."""
 
     name: str
 
@@ -195,7 +195,7 @@ def log_fields(message: Message[Any]) -> dict[str, object]:
 
 
 def log_lost_lease(message: Message[Any], reason: str) -> None:
-    """Log, once for each delivery, that another worker may now get the message."""
+    """Warn that a message's lease is lost, so another worker may get it. Warns once per delivery."""
     if message.is_lease_watched:
         message.is_lease_watched = False
         LOG.warning("queue_lease_lost", extra={**log_fields(message), "reason": reason})

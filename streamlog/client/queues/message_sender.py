@@ -78,7 +78,7 @@ class QueueMessageSender:
         return id_
 
     async def close(self) -> None:
-        """Close the producer and the connections. Each `send` reports its own outcome."""
+        """Close the producer and the connections. A pending `send` raises its own error if it fails."""
         self._is_closed = True
         if tasks := list(self._describe_tasks.values()):
             for task in tasks:
@@ -98,7 +98,10 @@ class QueueMessageSender:
     async def _resolve_topic(
         self, queue: str, topic: str | None, record: Record, priority: int | None
     ) -> str:
-        """Return the topic through which the record reaches the queue."""
+        """Return the topic to which a record must be sent to reach the queue.
+
+        The queue's definition is fetched unless a recent one is cached.
+        """
         read_at_s, definition = self._definitions.get(queue, (-inf, None))
         if asyncio.get_running_loop().time() - read_at_s < DEFINITION_CACHE_S:
             with suppress(ValueError):  # The queue may have been altered since.
@@ -135,7 +138,10 @@ class QueueMessageSender:
 
 
 def headers_without(headers: Headers | None, without: set[str]) -> list[tuple[str, bytes | None]]:
-    """Check headers and return them as pairs, `without` some names. Raises TypeError, ValueError."""
+    """Validate headers, and return them as pairs, leaving out the names in `without`.
+
+    Raises TypeError or ValueError.
+    """
     return [
         (each.name, each.value if each.HasField("value") else None)
         for each in Record.FromString(encode_headers(headers or ())).headers

@@ -42,7 +42,7 @@ class PeekedMessage:
 
 
 class PeekOperations:
-    """The base class of `Admin` for looking into queues."""
+    """The method of `Admin` that shows a queue's messages without receiving them."""
 
     _metadata: ClusterMetadata
 

@@ -75,7 +75,7 @@ class Prefetcher:
         self.is_closed = False
 
     async def take(self, count: int, timeout_ms: float | None) -> list[Message[Any]]:
-        """Return up to `count` messages as soon as there is one, or none after the timeout."""
+        """Wait for at least one message, and return up to `count`. Return [] after the timeout."""
         loop = self._loop = asyncio.get_running_loop()
         deadline_s = inf if timeout_ms is None else loop.time() + timeout_ms / 1_000
         self.wanted_count += count
@@ -96,7 +96,7 @@ class Prefetcher:
         return [self._prefetched.popleft() for _ in range(min(count, len(self._prefetched)))]
 
     def take_one(self) -> Message[Any] | None:
-        """Return a prefetched message, or None if the caller must use `take`."""
+        """Return a prefetched message without waiting, or None if the caller must await `take`."""
         if not self._prefetched:
             return None
         until_s = min(self._loop_ran_at_s + YIELD_AFTER_S, self._release_at_s)
@@ -125,7 +125,10 @@ class Prefetcher:
         return self._release_prefetched()
 
     async def _await_poll(self, wait_s: float) -> None:
-        """Wait for the shared poll. It outlives its callers, so a cancelled wait loses no message."""
+        """Wait for the running request for messages, or start one if there is none.
+
+        Callers share that request, and it continues if they are cancelled, so no message is lost.
+        """
         polling = self._current_poll
         if polling is None or polling.done():
             polling = self._current_poll = self._start_poll(ceil(wait_s * 1_000))
@@ -179,7 +182,7 @@ class Prefetcher:
         return None
 
     def _warn_if_lasting(self, error: ClientError) -> None:
-        """Log an outage once if it persists, so that it does not look like an empty queue."""
+        """Log one warning if polls keep failing, which would otherwise look like an empty queue."""
         if self._warn_at_s is None:
             self._warn_at_s = self._loop.time() + WARN_AFTER_S
         elif self._loop.time() >= self._warn_at_s:
@@ -208,7 +211,10 @@ class Prefetcher:
         polling.set_result(None)
 
     def _store_prefetched(self, messages: list[Message[Any]]) -> None:
-        """Replace the prefetched messages with those of one response, for half of their lease."""
+        """Buffer the messages of a response, and release any older ones that are still buffered.
+
+        A timer releases the new messages if nobody takes them within half of their remaining lease.
+        """
         self._release_prefetched()
         if messages:
             self._prefetched.extend(messages)
@@ -228,7 +234,10 @@ class Prefetcher:
         )
 
     def _on_release_timer(self, set_for_s: float) -> None:
-        """Release the prefetched messages if they are due, or restart the timer for newer ones."""
+        """Return the prefetched messages to the queue if they have waited too long.
+
+        If newer messages have replaced those that the timer was set for, restart the timer instead.
+        """
         self._timer = None
         if self._release_at_s <= set_for_s:
             self._release_prefetched()
@@ -236,9 +245,9 @@ class Prefetcher:
             self._set_timer()
 
     def _has_messages(self) -> bool:
-        """Return whether messages are prefetched, after releasing expired ones.
+        """Release the prefetched messages if their lease has ended, and return whether any remain.
 
-        The timer alone is too late if the application has blocked the event loop.
+        The release timer alone would be too late if the application has blocked the event loop.
         """
         if self._prefetched:
             first = self._prefetched[0]

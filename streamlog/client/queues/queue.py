@@ -502,7 +502,7 @@ class Queue:
         return messages
 
     async def _release_prefetched(self) -> None:
-        """Release prefetched messages after a run, unless the application waits in `receive`."""
+        """Release the prefetched messages when `run` ends, unless a `receive` call waits for them."""
         if not self._prefetcher.wanted_count and (
             outcomes := await self._prefetcher.end_poll_and_release()
         ):
@@ -515,7 +515,7 @@ class Queue:
 
 
 def is_called_by_handler(queues: Iterable[Queue]) -> bool:
-    """Return whether the caller is a handler that one of these queues is waiting for."""
+    """Return whether the current code runs inside a message handler of one of these queues."""
     run = CURRENT_RUN.get()
     return run is not None and any(each._current_run is run for each in queues)  # noqa: SLF001 - of this module
 

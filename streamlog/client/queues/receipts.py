@@ -26,7 +26,7 @@ _OUTCOMES: dict[int, SettleOutcome] = {
 
 
 class LeasedRecord(NamedTuple):
-    """A leased record with its receipt."""
+    """A queue message as a gateway receives it: its record, its receipt and its delivery count."""
 
     receipt: bytes
     record: ConsumerRecord
@@ -46,7 +46,10 @@ class ReceiptClient:
     async def receive(
         self, queue: str, count: int, wait_ms: int, lease_ms: int
     ) -> list[LeasedRecord]:
-        """Lease messages. Even with order per key, several with one key may arrive together."""
+        """Receive up to `count` messages from a queue, and lease them for `lease_ms`.
+
+        Even if the queue keeps order per key, several messages with one key may arrive together.
+        """
         request = pb.ReceiveRequest(
             queue=queue,
             max_messages=count,
@@ -84,9 +87,10 @@ class ReceiptClient:
         return await self._settle(queue, settlements)
 
     async def find_ended_leases(self, queue: str, receipts: Sequence[bytes]) -> list[bytes]:
-        """Return the receipts whose leases have ended, or none if the queue does not answer now.
+        """Return those of the receipts whose leases have ended, or [] if the queue does not answer.
 
-        The start of a Consume stream reports on leases without changing them, which Settle cannot.
+        This opens a Consume stream, whose first response reports on leases without changing them. A
+        Settle call cannot do that.
         """
         start = pb.ConsumeStart(queue=queue, lease_ms=LEASE_MS_MIN, held_receipts=receipts)
         connection = self._metadata.connections_to_try()[0]

@@ -36,13 +36,15 @@ CALLS_PER_SECOND: Final = 10
 
 
 class _FoundDeadLetter(NamedTuple):
+    """A dead letter that a scan has found, with its position in the dead-letter topic."""
+
     letter: DeadLetter
     partition: int
     place: pb.DeadLetterPlace
 
 
 class DeadLetterOperations(QueueOperations):
-    """The base class of `Admin` for the dead letters of queues."""
+    """The methods of `Admin` that list, redrive and purge a queue's dead letters."""
 
     _make_consumer: Callable[[], Consumer]
 
@@ -146,6 +148,7 @@ class DeadLetterOperations(QueueOperations):
     async def _fetch_resolved_offsets(
         self, name: str, where: object, limit: object
     ) -> pb.ResolvedDeadLetters:
+        """Validate the arguments, and fetch which dead letters were already redriven or purged."""
         check_text(name=name)
         if not isinstance(where, DeadLetterFilter):
             raise TypeError(f"where is {where!r}; give a DeadLetterFilter")

@@ -51,6 +51,8 @@ The lease is short, so that another server gets a dead server's request while it
 
 
 class _Client(Protocol):
+    """The methods of `Client` that requests and servers use."""
+
     def producer(self, **options: Any) -> Producer: ...
     def consumer(self, **options: Any) -> Consumer: ...
     def queue(self, name: str, **options: Any) -> Queue: ...
@@ -68,7 +70,10 @@ class _PendingRequest:
 
 
 class RequestReplyClient:
-    """Sends a client's requests and matches their replies. It reads each reply topic until closed."""
+    """Sends the requests of `Client.request`, and matches the replies to them by correlation id.
+
+    After a topic's first request, it keeps reading that topic's replies until it is closed.
+    """
 
     def __init__(self, client: _Client, environment: Environment) -> None:
         self._client = client
@@ -234,7 +239,10 @@ class Server:
                 owner.cancel()
 
     async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
-        """Answer the requests that were begun, unless the block was cancelled."""
+        """Stop the server after it has answered the running requests.
+
+        If the `async with` block was cancelled, their handlers are cancelled instead.
+        """
         assert self._serve_task is not None
         async with self._stack:
             self._queue.stop()

@@ -68,7 +68,7 @@ class SchedulePage:
 
 
 class ScheduleOperations(ABC):
-    """The base class of `Client` for scheduled messages."""
+    """The methods of `Client` that schedule, list, cancel and reschedule delayed messages."""
 
     @abstractmethod
     def _cluster_metadata(self) -> ClusterMetadata:
@@ -241,7 +241,10 @@ async def schedule_message(
     at: TimeMs | None,
     message_id: str,
 ) -> bool:
-    """Schedule a message, and return whether it is new. Raises TypeError, ValueError, ClientError."""
+    """Ask the cluster to produce a record later. Return False if it was already scheduled.
+
+    `message_id` identifies repeated requests. Raises TypeError, ValueError or ClientError.
+    """
     check_text(message_id=message_id)
     tracing = tracing_of(metadata.environment)
     headers = headers or ()

@@ -16,9 +16,9 @@ TIMEOUT_S: Final = 3
 
 
 async def scheduled_count(admin: Admin, queue: QueueDescription) -> int | None:
-    """Return the number of messages that are not due yet, or None if it is not known soon.
+    """Count the messages that are scheduled for a queue's topics. Return None on an error or timeout.
 
-    The number includes the messages that the queue's filters will leave out.
+    The count includes messages that the queue's filters will leave out.
     """
     metadata, total = admin._metadata, 0  # noqa: SLF001 - this is a part of the client
     try:

@@ -82,7 +82,10 @@ class Settlements:
         *,
         results_wait_ms: int,
     ) -> bool:
-        """Settle messages, and return whether all of them were still this worker's. Raises ClientError."""
+        """Acknowledge, nack, reject, release or extend messages, as `how` says, and await the result.
+
+        Return False if this worker had lost the lease of any of them. Raises ClientError.
+        """
         if (self._unawaited_acks or self._unawaited_outcomes) and any(
             each.may_be_acknowledged for each in messages
         ):  # The earlier acknowledgement comes first, and its result decides this one.
@@ -125,7 +128,7 @@ class Settlements:
         return are_all_settled
 
     def release(self, messages: Iterable[AnyMessage]) -> list[SettlementFuture]:
-        """Start to return messages that the application has not seen."""
+        """Start to return prefetched messages to the queue, and return futures for the results."""
         return self._send(messages, pb.DISPOSITION_RELEASE, None, "")
 
     def ack_nowait(self, messages: list[AnyMessage]) -> None:
@@ -143,7 +146,7 @@ class Settlements:
         self._unconfirmed_count += len(messages)
 
     async def close(self) -> None:
-        """Wait up to CLOSE_S for the outstanding settlements, and end the stream."""
+        """Wait up to `CLOSE_TIMEOUT_S` for the outstanding settlements, and end the stream."""
         self._send_unawaited()
         self.stream.request_results_now()
         loop = asyncio.get_running_loop()
@@ -233,7 +236,7 @@ async def _await_results(outcomes: list[SettlementFuture]) -> list[pb.SettleResu
 def _log_late_settlements(
     messages: list[AnyMessage], results: list[pb.SettleResult], sent_s: float
 ) -> None:
-    """Log the settlements that came after the end of their leases."""
+    """Log a warning for each message whose lease had ended before it was settled."""
     if results.count(pb.SETTLE_RESULT_OK) == len(results):
         return
     for each, result in zip(messages, results, strict=True):

@@ -19,7 +19,10 @@ GONE_WHEN_REPEATED: Final = pb.SETTLE_RESULT_UNSPECIFIED
 
 
 class UnarySettler:
-    """Sends one queue's settlements with unary Settle calls, even if nobody awaits them any more."""
+    """Sends one queue's acknowledgements and other settlements in batches, with unary Settle calls.
+
+    A background task sends them, so they go out even if their callers have been cancelled.
+    """
 
     def __init__(self, metadata: ClusterMetadata, queue: str) -> None:
         self._metadata = metadata
@@ -30,7 +33,10 @@ class UnarySettler:
         self.send_task: asyncio.Task[None] | None = None
 
     def add(self, pending: list[PendingSettlement]) -> None:
-        """Queue settlements of 1 to SETTLE_RECEIPTS_MAX receipts, each with its future result."""
+        """Queue settlements for sending, each with the future that will receive its results.
+
+        Each settlement must have 1 to `SETTLE_RECEIPTS_MAX` receipts.
+        """
         self._waiting += pending
         if pending and self.send_task is None:
             self.send_task = asyncio.get_running_loop().create_task(self._send_all())

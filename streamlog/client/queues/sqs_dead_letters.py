@@ -25,7 +25,7 @@ _ARN_PREFIX: Final = "arn:aws:sqs:us-east-1:123456789012:"
 
 @dataclass(frozen=True, slots=True)
 class SqsDeadLetterQueue:
-    """The queue that an SQS queue's RedrivePolicy names."""
+    """The dead-letter queue that an SQS queue's RedrivePolicy names, with texts about it for users."""
 
     name: str
     """The queue's name in the cluster, such as "sqs.orders-dead"."""
@@ -34,7 +34,7 @@ class SqsDeadLetterQueue:
 
     @property
     def summary(self) -> str:
-        """A sentence that says where the dead letters are."""
+        """A sentence for users that names the dead-letter queue and counts its messages."""
         count = (
             ""
             if self.messages is None
@@ -50,7 +50,7 @@ class SqsDeadLetterQueue:
 
     @property
     def redrive_warning(self) -> str:
-        """Why the source queue's dead letters should not be redriven, and what to do instead."""
+        """A warning that streamlog's own redrive could duplicate messages, with the SQS call to use."""
         return (
             f"{self.summary} A redrive would leave them there and include those that SQS clients have"
             f" already moved or deleted, so messages could be processed twice. {self.advice}"

@@ -68,15 +68,16 @@ class _FetchLock(asyncio.Lock):
 
 
 class SchemaCache:
-    """A bounded cache of parsed schemas, for use on one event loop.
+    """Fetches schemas from the registry by id, and caches a limited number of them in parsed form.
 
-    It needs no closing, and it works for as long as the `Admin` is open.
+    Use it on one event loop. It needs no closing, and works for as long as its `Admin` is open.
     """
 
     def __init__(self, admin: SchemaOperations, *, expects_schemas: bool = False) -> None:
-        """Create an empty cache.
+        """Create an empty cache that fetches schemas through `admin`.
 
-        With `expects_schemas`, every new id is looked up, even if the registry was empty a moment ago.
+        After the registry has reported that it is empty, lookups normally pause for a while. With
+        `expects_schemas`, every new id is looked up anyway.
         """
         self._admin = admin
         self._metadata = admin._metadata  # noqa: SLF001  # Both are parts of the client.
@@ -95,20 +96,23 @@ class SchemaCache:
         return entry.schema if entry and self._now_ms() < entry.fresh_until_ms else None
 
     def has(self, schema_id: int) -> bool:
-        """Return whether `get` can return this schema even if the registry does not answer."""
+        """Return whether a schema with this id is cached, even an expired one."""
         return schema_id in self._entries
 
     def has_fresh_result(self, schema_id: int) -> bool:
-        """Return whether the cache has the fresh schema, or knows that there is no usable one."""
+        """Return whether the id needs no fetch, because an unexpired result for it is cached.
+
+        That result is the schema, or the fact that the id is unknown or its schema cannot be parsed.
+        """
         refusal = self._cached_error(schema_id, self._now_ms())
         return isinstance(refusal, SchemaUnknown | SchemaRejected) or bool(
             self.get_if_fresh(schema_id)
         )
 
     def known(self, schema_id: int) -> Schema | None:
-        """Return the schema or raise the error that `get` last had for this id, however old it is.
+        """Return the cached schema even if it has expired, or raise the cached error for this id.
 
-        Return None if the id was never fetched. Any thread may call this.
+        Return None if neither is cached. This never fetches, and any thread may call it.
         """
         if entry := self._entries.get(schema_id):
             return entry.schema

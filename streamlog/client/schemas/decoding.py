@@ -27,7 +27,7 @@ _NOT_LOADED: Final = "The schema was not looked up, because too many other ids w
 
 @dataclass(frozen=True, slots=True)
 class DecodedValue:
-    """A key or a value that matches its registered schema."""
+    """A record's key or value, decoded with its schema from the registry."""
 
     schema_id: int
     value: Any
@@ -46,7 +46,7 @@ class UndecodableValue:
 
 
 class LenientDecoder:
-    """Decodes the keys and values that have a registered schema.
+    """Decodes keys and values by their registered schemas for display, and never raises for bad data.
 
     Call `load` once per batch, and then `decode` for each key and value. Each reader needs its own
     decoder, and readers may share the cache.
@@ -60,7 +60,7 @@ class LenientDecoder:
         """The event loop's time until which no schema is fetched after a failure, and that failure."""
 
     async def load(self, values: Iterable[bytes | None]) -> None:
-        """Fetch the schemas that these keys and values name. Failures surface in `decode`."""
+        """Fetch the schemas whose ids these keys and values carry. `decode` reports any failures."""
         headers = {value[:5] for value in values if value and value[0] == 0}
         ids = sorted(found[0] for found in map(split_header, headers) if found and found[0])
         misses = 0
@@ -78,9 +78,9 @@ class LenientDecoder:
     def decode(
         self, value: bytes | None, *, native: bool = False
     ) -> DecodedValue | UndecodableValue | None:
-        """Decode a key or a value of the loaded batch, or return None if it has no schema.
+        """Decode a key or a value that was passed to `load`. Return None if it has no schema id.
 
-        With `native`, the fields have Python's types. By default, they can be written as JSON.
+        With `native`, fields have Python types such as datetime. By default, they have JSON's types.
         """
         if not value or value[0] or (found := split_header(value)) is None or not found[0]:
             return None

@@ -54,7 +54,7 @@ _OWN_SCHEMA_HINT: Final = "Change the annotation, or give a SchemaDefinition"
 
 
 def derive_schema(annotation: Any, schema_type: str) -> str:
-    """Return the text of an "AVRO" or a "JSON" schema. Raises TypeError."""
+    """Derive an "AVRO" or "JSON" schema from a Python type, and return its text. Raises TypeError."""
     shape = shape_of(annotation)
     schema = (
         _AvroDerivation().of(shape, "the value")
@@ -71,7 +71,10 @@ class _Derivation:
         self._classes_by_name: dict[str, type] = {}
 
     def _register_name(self, shape: TypeShape, name: str | None = None) -> tuple[str, bool]:
-        """Return the name of a class in the schema, and whether this is its first use."""
+        """Reserve a name for a Python class in the schema. Return the name, and whether it is new.
+
+        Raises TypeError if another class has the same name.
+        """
         name = re.sub(r"\W", "_", name or shape.python.__name__, flags=re.ASCII)
         is_new = name not in self._classes_by_name
         if self._classes_by_name.setdefault(name, shape.python) is not shape.python:
@@ -94,6 +97,8 @@ class _Derivation:
 
 
 class _AvroDerivation(_Derivation):
+    """Derives an Avro schema from a Python type."""
+
     def of(self, shape: TypeShape, where: str) -> Any:
         self._check_derivable(shape, where)
         if shape.kind == "union":
@@ -149,6 +154,8 @@ class _AvroDerivation(_Derivation):
 
 
 class _JsonSchemaDerivation(_Derivation):
+    """Derives a JSON Schema from a Python type."""
+
     def __init__(self, root: TypeShape) -> None:
         super().__init__()
         self._root = root
@@ -211,7 +218,10 @@ class _JsonSchemaDerivation(_Derivation):
 
 
 def _scalar_of(shape: TypeShape) -> type | None:
-    """Return the one scalar type in which the shape's values are written, if there is one."""
+    """Return the Python type of a scalar, or the one that all values of an enum or a `Literal` share.
+
+    Return None if there is no such type, or if Avro cannot store it.
+    """
     kinds = (
         {shape.python} if shape.kind == "scalar" else set(map(type, to_plain_value(shape.choices)))
     )
@@ -225,7 +235,10 @@ def _is_avro_enum(shape: TypeShape) -> bool:
 
 
 def _distinguishing_fields(record: TypeShape) -> dict[str, tuple[Any, ...]]:
-    """Return what distinguishes a class in a union: its fields' names, and their allowed values."""
+    """Return a class's field names, each with its `Literal` or enum values if it has any.
+
+    Two classes in a union can be told apart only if these differ.
+    """
     return {each.name: each.shape.choices for each in record.fields}
 
 
@@ -244,7 +257,10 @@ def _branch_of(union: TypeShape, value: Any) -> TypeShape | None:
 
 
 def _avro_default(shape: TypeShape, value: Any) -> Any:
-    """Convert a plain value to an Avro default, which has no logical types and has bytes as text."""
+    """Convert a field's default value to the form that an Avro schema needs.
+
+    Logical types such as dates become their underlying types, and bytes become text.
+    """
     if shape.kind == "union":
         return _avro_default(_branch_of(shape, value) or shape.children[0], value)
     if shape.kind == "list":

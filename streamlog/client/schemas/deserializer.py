@@ -41,7 +41,10 @@ class SchemaDeserializer:
 
     @property
     def _schema_deserializer(self) -> SchemaDeserializer:
-        """This object. A consumer looks for this attribute to learn that it must fetch schemas first."""
+        """This deserializer itself. The attribute marks it as one that needs schemas fetched first.
+
+        A consumer looks for the attribute on its `key_deserializer` and `value_deserializer`.
+        """
         return self
 
     async def decode(self, data: bytes | None) -> Any:
@@ -99,13 +102,16 @@ class SchemaDeserializer:
     # These methods are for `consume.schema_wait`.
 
     def _lacks_schema(self, header: bytes) -> bool:
-        """Return whether the schema that a header names must be fetched before deserializing."""
+        """Return whether the schema id in a value's first bytes must be fetched before deserializing."""
         return (found := split_header(header)) is not None and not self._cache.has_fresh_result(
             found[0]
         )
 
     async def _fetch_schema(self, header: bytes) -> None:
-        """Fetch a schema. Raises ClientError, unless the record itself is at fault."""
+        """Fetch the schema whose id is in a value's first bytes into the cache. Raises ClientError.
+
+        An unknown id or an invalid schema is not raised here, but when that value is deserialized.
+        """
         try:
             await self._load_schema_for(header)
         except (SchemaUnknown, SchemaRejected):

@@ -39,9 +39,10 @@ _JSON_CONVERSIONS: Final = _CONVERSIONS | {
 
 
 def to_plain_value(value: Any, depth: int = 0) -> Any:
-    """Replace objects by dicts, enum members by their values, and sets by lists.
+    """Convert an application's value to plain dicts, lists and scalars, which a schema can encode.
 
-    Raises InvalidPayload if the value is nested too deeply, as one that contains itself is.
+    Objects become dicts, enum members their values, and sets lists. Raises InvalidPayload if the value
+    is nested too deeply, as one that contains itself is.
     """
     kind = type(value)
     if kind in _PLAIN_TYPES:
@@ -71,18 +72,22 @@ def to_plain_value(value: Any, depth: int = 0) -> Any:
 
 
 class ObjectBuilder:
-    """Builds an application's objects from decoded values of any version of a schema."""
+    """Builds instances of an application's classes from decoded dicts, lists and scalars.
+
+    The values may have been written with any version of a schema.
+    """
 
     def __init__(self, *, is_json: bool, dry_run: bool = False) -> None:
-        """Create a builder. `is_json` says that bytes arrive as base64.
+        """Create a builder. Set `is_json` for values from JSON, in which bytes are base64 text.
 
-        With `dry_run`, records stay dicts and sets stay lists, so no code of the application runs.
+        With `dry_run`, dicts and lists are not converted to classes and sets, so no code of the
+        application runs.
         """
         self._dry_run = dry_run
         self._conversions = _JSON_CONVERSIONS if is_json else _CONVERSIONS
 
     def build(self, shape: TypeShape, value: Any) -> Any:
-        """Build the object that a shape describes from a decoded value. Raises InvalidPayload."""
+        """Convert a decoded value to the Python type that `shape` describes. Raises InvalidPayload."""
         if shape.kind == "scalar":
             if type(value) is shape.python:
                 return value
@@ -117,7 +122,10 @@ class ObjectBuilder:
             raise
 
     def choose_union_branch(self, shape: TypeShape, value: Any) -> tuple[TypeShape, Any]:
-        """Return the branch of a union that takes a value, and the object. Raises InvalidPayload."""
+        """Find the member of a union type that fits a decoded value, preferring an exact match.
+
+        Return that member, and the value converted to it. Raises InvalidPayload if none fits.
+        """
         errors = []
         for branch in sorted(shape.children, key=lambda each: not _fits_exactly(each, value)):
             try:
@@ -167,7 +175,10 @@ class ObjectBuilder:
 
 
 def _set_nested(arguments: dict[Any, Any], path: tuple[str | int, ...], value: Any) -> None:
-    """Store a value in nested dicts. Pydantic looks up an index in a dict as it does in a list."""
+    """Store a value at a path in nested dicts, creating the dicts as needed.
+
+    A list index in the path becomes a dict key too, because Pydantic looks both up in the same way.
+    """
     if len(path) == 1:
         arguments[path[0]] = value
     elif isinstance(inner := arguments.setdefault(path[0], {}), dict):
@@ -175,7 +186,10 @@ def _set_nested(arguments: dict[Any, Any], path: tuple[str | int, ...], value: A
 
 
 def _construct(shape: TypeShape, arguments: dict[str, Any], *, validates: bool) -> Any:
-    """Instantiate a record's class. Raises InvalidPayload with the field's name from the schema."""
+    """Create an instance of a dataclass or a Pydantic model from its arguments.
+
+    If the class refuses them, raise InvalidPayload, which names the field as the schema does.
+    """
     kind = shape.python
     try:
         if shape.by_name:
@@ -194,7 +208,7 @@ def _construct(shape: TypeShape, arguments: dict[str, Any], *, validates: bool) 
 
 
 def _find_choice(shape: TypeShape, value: Any) -> Any:
-    """Return the member of an enum or a `Literal` that a value stands for, or MISSING."""
+    """Return the enum member or the `Literal` value that a decoded value matches, or MISSING."""
     for each in shape.choices:
         if to_plain_value(each) == value:
             return each

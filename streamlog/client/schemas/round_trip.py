@@ -39,10 +39,10 @@ A number may not stand for a time, because it has no unit.
 
 
 class RoundTripChecker:
-    """Checks that the payloads written from one class can be read back as that class.
+    """Checks that a value serialized from a class would be deserialized with the same types.
 
     Its methods raise InvalidPayload. They see a value in three forms: `written` is the application's
-    object, `data` is its plain value, and `decoded` is the plain value that the payload decodes to.
+    object, `data` is that object as plain dicts and lists, and `decoded` is what the payload decodes to.
     """
 
     def __init__(self, shape: TypeShape, schema: Schema) -> None:
@@ -54,9 +54,10 @@ class RoundTripChecker:
         self._dry_reader = ObjectBuilder(is_json=self._is_json, dry_run=True)
 
     def check(self, written: Any, data: Any, payload: bytes, *, native: bool) -> None:
-        """Refuse a payload that the class cannot read, or would read as another type.
+        """Raise InvalidPayload if deserializing `payload` would fail, or change the value's types.
 
-        A value that is not `native` was parsed from JSON, so it has no types to preserve.
+        If `native` is False, the value came from JSON and has no types to preserve, so it only has to be
+        readable.
         """
         if self._schema_suffices or _is_unambiguous(self._shape, data):
             return
@@ -97,7 +98,10 @@ class RoundTripChecker:
                 raise _wrong_type_error(data, read.__name__, type(data).__name__, advice)
 
     def _checked_union_branch(self, union: TypeShape, written: Any, decoded: Any) -> TypeShape:
-        """Return the union branch that a reader chooses. Raise if the value belongs to another one."""
+        """Return the member of a union type as which a deserializer would read the value.
+
+        Raises InvalidPayload if the application wrote the value as a different member.
+        """
         if len(branches := _non_null_branches(union)) == 1 and decoded is not None:
             return branches[0]
         chosen, read = self._dry_reader.choose_union_branch(union, decoded)
@@ -149,7 +153,10 @@ class RoundTripChecker:
     def _model_restores_field(
         self, model: TypeShape, field: ShapeField, part: Any, decoded: Any
     ) -> bool:
-        """Return whether a model's validators read a field that its annotation alone would not."""
+        """Return whether a Pydantic model's own validators can read back a field of the decoded value.
+
+        This is asked for a field that its type annotation alone would reject or change.
+        """
         if getattr(self._reader.build(model, decoded), field.attribute) == part:
             return True
         try:
@@ -160,7 +167,10 @@ class RoundTripChecker:
 
 
 def _avro_enforces(shape: TypeShape, seen: set[TypeShape]) -> bool:
-    """Return whether a shape's Avro schema accepts only the values that the shape reads back."""
+    """Return whether Avro's own validation ensures that values of this Python type read back intact.
+
+    If so, the values need no further check.
+    """
     if shape in seen:
         return True
     seen.add(shape)
@@ -174,7 +184,7 @@ def _avro_enforces(shape: TypeShape, seen: set[TypeShape]) -> bool:
 
 
 def _is_unambiguous(shape: TypeShape, data: Any) -> bool:
-    """Return whether a plain value has exactly the annotated types, and so can be read only one way."""
+    """Return whether a value has exactly its annotated types, so that it is sure to read back intact."""
     kind = type(data)
     if shape.kind == "scalar":
         # In UTC, a time in the first or the last year may be out of Python's range.
@@ -198,15 +208,19 @@ def _is_unambiguous(shape: TypeShape, data: Any) -> bool:
 
 
 def _is_tagged_union_value(data: Any, decoded: Any) -> bool:
-    """Return whether a value was taken as Avro's JSON form of a union, as in {"string": "a"}."""
+    """Return whether the encoder treated a one-key dict as Avro's notation for a union's value.
+
+    An example is {"string": "a"}, which decodes to "a".
+    """
     keys = decoded if isinstance(decoded, dict) else ()
     return isinstance(data, dict) and len(data) == 1 and next(iter(data)) not in keys
 
 
 def _written_items(written: Any, data: Any) -> Iterator[tuple[Any, Any]]:
-    """Pair each key or index of `data` with its item in `written`.
+    """Pair each key or index of the plain dict or list `data` with the application's original item.
 
-    If a Pydantic model has replaced the items, those of `data` are used instead.
+    The originals come from `written`. If a Pydantic model has replaced the items, those of `data` are
+    used instead.
     """
     if isinstance(written, Mapping):
         written = list(written.values())
@@ -225,7 +239,7 @@ def _non_null_branches(union: TypeShape) -> list[TypeShape]:
 
 
 def _has_exact_type(shape: TypeShape, value: Any) -> bool:
-    """Return whether a value, and each item in it, has the very type that a shape names."""
+    """Return whether a value and its items have exactly the types in `shape`, and not subclasses."""
     if shape.kind == "union":
         return any(_has_exact_type(each, value) for each in shape.children)
     if shape.kind == "choice" and not isinstance(shape.python, type):

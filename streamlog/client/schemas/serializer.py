@@ -104,7 +104,7 @@ class SchemaSerializer:
 
 
 def is_message_class(kind: object) -> bool:
-    """Return whether this is a class that `protoc` has generated."""
+    """Return whether `kind` is a Protobuf message class."""
     return isinstance(kind, type) and issubclass(kind, Message)
 
 

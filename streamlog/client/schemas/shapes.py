@@ -33,7 +33,10 @@ _EMPTY_FACTORIES: Final = (list, dict, set, frozenset, tuple)
 
 @dataclass(eq=False, slots=True, repr=False)
 class TypeShape:
-    """The structure of one Python type. The shape of a recursive class contains itself."""
+    """A Python type annotation as a tree: its kind (list, union, class, …), item types and fields.
+
+    The tree of a recursive class contains a cycle.
+    """
 
     kind: Kind
     python: Any
@@ -56,7 +59,7 @@ class TypeShape:
 
     @property
     def is_optional(self) -> bool:
-        """Whether None is one of several allowed types."""
+        """Whether the type is a union that includes None."""
         return self.kind == "union" and any(each.python is NoneType for each in self.children)
 
 
@@ -87,7 +90,10 @@ def is_pydantic_model(kind: object) -> bool:
 
 
 def shape_of(annotation: Any) -> TypeShape:
-    """Describe an annotation. Raises TypeError if a class names a type that cannot be found."""
+    """Convert a type annotation to a `TypeShape`.
+
+    Raises TypeError if a class refers to a type that cannot be found.
+    """
     return _build_shape(annotation, {})
 
 
@@ -185,7 +191,10 @@ def _model_fields(kind: Any, records: dict[type, TypeShape]) -> list[ShapeField]
 
 
 def _argument_path(name: str, info: Any, config: abc.Mapping[str, Any]) -> tuple[str | int, ...]:
-    """Return the first path at which Pydantic looks for the field that `info` describes."""
+    """Return the keys under which a class expects a field in its input: its name, or a Pydantic alias.
+
+    `info` is Pydantic's description of the field. Of several aliases, the first is used.
+    """
     alias = getattr(info, "validation_alias", None)
     if alias is None or not config.get("validate_by_alias", True):
         return (name,)
@@ -194,9 +203,9 @@ def _argument_path(name: str, info: Any, config: abc.Mapping[str, Any]) -> tuple
 
 
 def _must_validate_by_name(record: TypeShape) -> bool:
-    """Return whether a model must be validated by field name, because its aliases overlap.
+    """Return whether a Pydantic model must get its input by field names, because its aliases overlap.
 
-    That is possible from Pydantic 2.11 on.
+    Return False before Pydantic 2.11, which added that option.
     """
     pairs = permutations((each.argument_path for each in record.fields), 2)
     return (

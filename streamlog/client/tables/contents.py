@@ -35,7 +35,7 @@ EVERY_KEY: Final = object()
 
 @dataclass(slots=True)
 class TableEntry:
-    """The latest record of a key."""
+    """The latest value of a table's key, with the position and the size of its record."""
 
     value: Any
     partition: int
@@ -67,7 +67,11 @@ class TableContents:
         self._has_decoded_key = False
 
     def apply(self, records: Sequence[ConsumerRecord], partitions: int) -> None:
-        """Apply records of a topic with this many partitions. Raises TableFull or WrongUse."""
+        """Set or delete keys according to new records. Raises TableFull or WrongUse.
+
+        `partitions` is the topic's number of partitions. With several, deletions are remembered for a
+        while, because an older record of the key may still come from another partition.
+        """
         entries = self.entries
         tombstones = self._tombstones
         is_watched = bool(self._watches)
@@ -105,7 +109,10 @@ class TableContents:
                 self._notify_watches(key, ABSENT if old is None else old.value, value)
 
     def mark_still_stored(self, records: Sequence[ConsumerRecord], partitions: int) -> None:
-        """Move each entry whose record is among these records to the current generation."""
+        """Mark the entries that came from these records as still present in the topic.
+
+        The table calls this while it reads the topic again, and then removes the unmarked entries.
+        """
         del partitions
         for record in records:
             entry = self.entries.get(self._deserialize_key(record))
@@ -113,7 +120,7 @@ class TableContents:
                 entry.generation = self.generation
 
     async def remove(self, is_gone: Callable[[TableEntry], bool]) -> int:
-        """Delete the keys whose records have left the topic, and return their number."""
+        """Delete the entries for which `is_gone` is true, notify the watches, and return the count."""
         removed = 0
         for number, key in enumerate(list(self.entries), start=1):
             entry = self.entries.get(key)
@@ -127,7 +134,11 @@ class TableContents:
         return removed
 
     def forget_tombstones(self, ends: dict[int, int]) -> None:
-        """Forget the deletions below these offsets, which all partitions have been read up to."""
+        """Forget the remembered deletions of keys that lie below these end offsets.
+
+        Call this once every partition has been read to its end, so no older record of those keys can
+        arrive.
+        """
         kept = {}
         for key, entry in self._tombstones.items():
             if entry.offset < ends.get(entry.partition, 0):
@@ -139,7 +150,7 @@ class TableContents:
     # Watches.
 
     def watch(self, key: Hashable) -> TableWatch:
-        """Return a new watch of a key, or of EVERY_KEY."""
+        """Return a `TableWatch` for the changes of one key, or of all keys if `key` is `EVERY_KEY`."""
         return TableWatch(self._watches.setdefault(key, WeakSet()))
 
     def end_watches(self, error: ClientError | None) -> None:
@@ -178,7 +189,7 @@ class TableContents:
         return key
 
     def check_key_deserializer(self, topic: str) -> None:
-        """Raise WrongUse if the key deserializer has refused every key, and so is the wrong one."""
+        """Raise WrongUse if the key deserializer has failed on every key, which suggests a wrong one."""
         if self._key_error and not self._has_decoded_key:
             raise WrongUse(
                 f"the key_deserializer refused every key of topic {topic} ({self._key_error}); it"

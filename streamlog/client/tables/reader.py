@@ -43,7 +43,10 @@ OnRecords = Callable[[Sequence[ConsumerRecord], int], None]
 
 @dataclass(frozen=True, slots=True)
 class TableTopicBounds:
-    """The start and the exclusive end of each partition, by its number."""
+    """The start and end offsets of each partition of a table's topic, from one lookup.
+
+    The ends are exclusive.
+    """
 
     lookup_started_ms: float
     """A time just before the lookup. Every record acknowledged by then is below its partition's end."""
@@ -59,7 +62,7 @@ def is_temporary(error: ClientError) -> bool:
 
 
 class TopicReader(Consumer):
-    """Passes the records of a topic to a function, as bytes and from the start."""
+    """A consumer that follows a table's topic from its start, and passes raw records to a callback."""
 
     def __init__(
         self,
@@ -71,7 +74,10 @@ class TopicReader(Consumer):
         topic_id: int | None = None,
         **settings: Any,
     ) -> None:
-        """Prepare to read a topic. `on_error` is called when `read_to_end` has an error to raise."""
+        """Prepare to pass a topic's records to `on_records`.
+
+        `on_error` is called when reading fails in the background. `read_to_end` then raises that error.
+        """
         super().__init__(below_start="earliest", **settings)
         self._source.skips_deserialization = (
             True  # The deserializers only say which schemas to wait for.
@@ -104,7 +110,7 @@ class TopicReader(Consumer):
         self._tasks.start(self._follow_topic())
 
     async def stop(self) -> None:
-        """Stop reading, and disconnect. If this call is cancelled, a later call awaits the same stop."""
+        """Stop reading, and disconnect. The shutdown continues even if this call is cancelled."""
         self._stopping = self._stopping or asyncio.ensure_future(self._stop())
         await asyncio.shield(self._stopping)
 
@@ -113,7 +119,7 @@ class TopicReader(Consumer):
         await self.close()
 
     async def read_to_end(self) -> TableTopicBounds:
-        """Look up the ends, and wait until all records below them have been passed on.
+        """Look up the partitions' end offsets, and wait until the callback has every earlier record.
 
         Raises ClientError, also if a leader is silent or refuses for the policy's total timeout.
         """
@@ -182,7 +188,10 @@ class TopicReader(Consumer):
     # Offset lookups.
 
     async def _look_up_bounds(self) -> TableTopicBounds:
-        """Return the topic's bounds. A node that lags may not know a new topic or partition yet."""
+        """Look up each partition's start and end offsets.
+
+        TopicUnknown is retried briefly, because a node may not know a new topic or partition yet.
+        """
         deadline_ms = self.now_ms() + self._metadata.policy.unknown_topic_wait_ms
         attempts = 0
         while True:
@@ -220,7 +229,10 @@ class TopicReader(Consumer):
         return TableTopicBounds(asked_ms, starts, ends, erasures)
 
     async def _check_topic(self) -> int:
-        """Check the topic's identity and settings, and return its number of partitions."""
+        """Return the topic's number of partitions. Raise if the topic was recreated.
+
+        The first call also raises WrongUse if the topic must be compacted and is not.
+        """
         if self.topic_id is None:
             self.topic_id = (await self._metadata.topic(self._topic)).topic_id
         answer = await self._metadata.call_any_node(

@@ -371,7 +371,7 @@ class Table(Mapping[Any, Any]):
                     await self._check_requested.wait()
 
     def _with_table_name(self, error: ClientError) -> ClientError:
-        """Name the table in the error of an outage, which otherwise has only a node's address."""
+        """Add the table's topic to the message of a ConnectionLost, which names only a node's address."""
         if not isinstance(error, ConnectionLost):
             return error
         what = "catch up" if self._last_good_check else "be loaded"
@@ -385,9 +385,10 @@ class Table(Mapping[Any, Any]):
         )
 
     async def _reconcile_with_topic(self, since_ms: float) -> None:
-        """Catch up with the topic, and remove the keys whose records have left it.
+        """Read the topic to its end, and remove the keys whose records the topic no longer has.
 
-        `since_ms` is a time at which the topic still had every tombstone that the table had not read.
+        If keys were erased, or compaction may have removed a tombstone that the table has not read, the
+        whole topic is read again. `since_ms` is the latest time at which no such tombstone was missing.
         """
         reader = self._reader
         contents = self._contents
@@ -428,10 +429,10 @@ class Table(Mapping[Any, Any]):
         )
 
     async def _read_to_end_without_gaps(self) -> TableTopicBounds:
-        """Read to the topic's end, and repeat until one pass has crossed no gap in the offsets.
+        """Read to the topic's end, and repeat until one pass has skipped no offsets.
 
-        The cleaner may have made a gap for a newer record of the same key, which is beyond that end.
-        The table would then have neither of the two records.
+        Compaction may have removed a skipped record because a newer one with its key lies beyond that
+        end. Without another pass, the table would have neither of the two records.
         """
         while True:
             gaps = self._reader.gap_count
@@ -440,7 +441,7 @@ class Table(Mapping[Any, Any]):
                 return bounds
 
     async def _mark_stored_records(self) -> None:
-        """Begin a generation, and move the entries whose records are still stored into it."""
+        """Read the whole topic again, and mark the table's entries whose records it still has."""
         self._contents.generation += 1
         reader = self._new_reader(self._contents.mark_still_stored, topic_id=self._reader.topic_id)
         self._rebuild_reader = reader

@@ -27,7 +27,10 @@ ABSENT: Final = object()
 
 
 class RefusedTableValue(NamedTuple):
-    """A value that the deserializer refused. Each use of it calls the deserializer again."""
+    """A placeholder in a table for a value that the deserializer failed on.
+
+    Reading the key calls the deserializer again, so that the application gets its error.
+    """
 
     decode: Callable[[], Any]
 
@@ -130,7 +133,7 @@ class TableWatch:
         self._arrived.set()
 
     def _end(self, error: ClientError | None) -> None:
-        """Accept no more changes. The error is raised after the waiting ones."""
+        """Stop collecting changes. `get` returns those already collected, and then raises any `error`."""
         self._watches.discard(self)
         self._error = error
         self._ended = True
@@ -146,5 +149,8 @@ def _to_table_change(key: Any, previous: Any, value: Any) -> TableChange:
 
 
 def application_value(value: Any) -> Any:
-    """Return a stored value as the application sees it. Raises RecordUndecodable."""
+    """Return a table entry's value. If its deserializer had failed, retry it.
+
+    Raises RecordUndecodable if the deserializer fails again.
+    """
     return value.decode() if type(value) is RefusedTableValue else value

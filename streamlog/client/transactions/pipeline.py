@@ -205,7 +205,10 @@ class Pipeline:
     async def _process_batches(
         self, consumer: Consumer, producer: Producer, transform: Transform
     ) -> ClientError | None:
-        """Process batches until `stop` is called, or return a temporary error after which to restart."""
+        """Read, transform and commit batches until `stop` is called, and then return None.
+
+        After a temporary error, return that error, so that the caller restarts with a new consumer.
+        """
         while not self._stopping.is_set():
             try:
                 arrived = await consumer.getmany(
@@ -252,9 +255,9 @@ class Pipeline:
     async def _commit(
         self, consumer: Consumer, producer: Producer, results: PipelineResults, part: range
     ) -> None:
-        """Commit the results and the offsets of the inputs in `part`.
+        """Commit some input records' outputs and offsets in a transaction. `part` has their indexes.
 
-        If a result is refused, commit the inputs before it, and raise.
+        If an output is refused as invalid, commit the inputs before the one that produced it, and raise.
         """
         if not part:
             return
@@ -277,7 +280,7 @@ class Pipeline:
     def _add_source_notes(
         self, error: Exception, record: ConsumerRecord, *, may_skip: bool
     ) -> None:
-        """Add to an exception the source record that caused it, and the way to continue."""
+        """Add notes to an exception that name the source record, and say whether and how to skip it."""
         topic = record.topic
         partition = record.partition
         offset = record.offset
@@ -293,7 +296,10 @@ class Pipeline:
             error.add_note("Some records before it may not be committed, so do not skip it yet.")
 
     def _adjust_batch_size(self, count: int, took_ms: float) -> None:
-        """Choose the size of the next batch from the time that the function took for the last."""
+        """Size the next batch so that the function takes about `BATCH_TARGET_MS` to process it.
+
+        The last batch had `count` records, and took `took_ms`.
+        """
         most = min(self._max_records, max(self._batch_records, BATCH_GROWTH_MAX * count))
         self._batch_records = max(1, min(most, int(count * BATCH_TARGET_MS / max(took_ms, 0.001))))
 

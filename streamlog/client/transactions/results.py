@@ -33,22 +33,31 @@ class PipelineResults:
 
     @property
     def finished_count(self) -> int:
-        """The number of inputs whose results are complete."""
+        """The number of input records that the pipeline's function has finished."""
         return len(self._output_starts) - 1
 
     @contextmanager
     def processing(self) -> Iterator[Iterable[ConsumerRecord]]:
-        """Enclose the loop over the inputs, and yield them."""
+        """Provide the input records for a `with` block that loops over them.
+
+        `TracedResults` overrides this to open a span for each record.
+        """
         yield self.inputs
 
     def finish_input(self, record: ConsumerRecord, result: object) -> None:
-        """Add what the function returned for the next input. Raises as `add` does."""
+        """Store what the pipeline's function returned for an input record, and count it as finished.
+
+        Raises TypeError, or a serializer's exception.
+        """
         for output in result if isinstance(result, list | Iterator) else (result,):
             self.add(record, output)
         self._output_starts.append(len(self._outputs))
 
     def add(self, record: ConsumerRecord, output: object) -> None:
-        """Add one output of the next input. Raises TypeError, or what a serializer raises."""
+        """Serialize and store one output that the pipeline's function made from the input `record`.
+
+        Raises TypeError, or a serializer's exception.
+        """
         if output is None:
             return
         if isinstance(output, ConsumerRecord):
@@ -71,7 +80,11 @@ class PipelineResults:
         return self._outputs[self._output_starts[part.start] : self._output_starts[part.stop]]
 
     def offsets(self, part: range) -> dict[tuple[str, int], int] | None:
-        """Return the offsets after these inputs, or None if they are the consumer's positions."""
+        """Return the offsets to commit for the input records whose indexes are in `part`.
+
+        Return None if `part` reaches the end of the batch, which means to commit the consumer's
+        positions.
+        """
         if part.stop == len(self.inputs):
             return None
         inputs = self.inputs[part.start : part.stop]
@@ -97,7 +110,7 @@ class TracedResults(PipelineResults):
 
     @contextmanager
     def processing(self) -> Iterator[Iterable[ConsumerRecord]]:
-        """Keep each input's span current until the next input is taken, or the block ends."""
+        """Provide the input records, and trace each in its own span until the loop takes the next."""
 
         def inputs() -> Iterator[ConsumerRecord]:
             for record in self.inputs:

@@ -132,12 +132,15 @@ class TransactionalIdSession:
                 )
 
     def pass_turn(self) -> None:
-        """Let the next transaction begin."""
+        """Release the lock from `take_turn`, so that the producer's next transaction can begin."""
         self.owner = None
         self._turn_lock.release()
 
     async def begin(self) -> TransactionProducer:
-        """Begin a transaction, and return its writer. Call `take_turn` first. Raises ClientError."""
+        """Begin a transaction, and return the producer that will send its records.
+
+        Call `take_turn` first. Raises ClientError.
+        """
         is_idle = self._pending_init is None and self._ending is None
         if is_idle and self._now_ms() - self._epoch_received_ms >= RENEW_AFTER_MS:
             self._pending_init = self._init_request(self.epoch)
@@ -151,11 +154,14 @@ class TransactionalIdSession:
         return self._writer
 
     def note_write(self, ending: TransactionEndState) -> None:
-        """Note that the open transaction writes, so that the coordinator must end it."""
+        """Note that the open transaction is writing, so it must be ended at the coordinator."""
         self._ending = ending
 
     def note_empty_transaction(self) -> None:
-        """Note that the transaction is empty after all, as the coordinator would refuse its commit."""
+        """Note that the open transaction wrote nothing after all, so no commit request is sent.
+
+        The coordinator would refuse to commit a transaction that it has never seen.
+        """
         self._ending = None
 
     def end(self, ending: TransactionEndState, *, commit: bool) -> None:
@@ -176,9 +182,9 @@ class TransactionalIdSession:
             self._tasks.start(self._make_pending_calls())
 
     async def wait_for_pending_calls(self) -> None:
-        """Start the pending calls to the coordinator, and wait for that one attempt to end.
+        """Send any pending commit, abort or initialization to the coordinator, and wait for the end.
 
-        The attempt lasts up to the total timeout.
+        This waits for one attempt, which lasts up to the policy's total timeout and may fail.
         """
         self.start_pending_calls()
         await self._idle.wait()
@@ -190,7 +196,7 @@ class TransactionalIdSession:
                 await self._idle.wait()
 
     async def close(self) -> None:
-        """Abort the open transaction if the coordinator answers soon, and stop."""
+        """Abort any open transaction, waiting briefly for the coordinator, and stop all tasks."""
         try:
             if self._ending is not None:
                 if self._ending.outcome == "open":
@@ -225,7 +231,10 @@ class TransactionalIdSession:
             self._idle.set()
 
     async def _commit(self, ending: TransactionEndState) -> None:
-        """Commit the transaction. If the coordinator refuses, `_abort` must still end the epoch."""
+        """Ask the coordinator to commit the transaction, and record the outcome in `ending`.
+
+        After a refusal, the caller must still call `_abort` before the next transaction can begin.
+        """
 
         def note(error: ClientError) -> None:
             ending.may_have_committed = ending.may_have_committed or error.indefinite

@@ -152,7 +152,10 @@ class Transaction:
             self._notify_consumers_of_commit()
 
     def _release_turn(self) -> None:
-        """Abort unless the commit has begun, and let the next transaction start. Repeats do nothing."""
+        """Let the producer's next transaction start, and abort this one unless its commit has begun.
+
+        Calling this again does nothing.
+        """
         self._writer = None
         if self.outcome == "open":
             self._session.end(self._end_state, commit=False)
@@ -165,7 +168,7 @@ class Transaction:
             self._staged_offsets.pop(0).note_committed()
 
     def _not_committed_error(self) -> ClientError:
-        """Return the error for a transaction that is not known to be committed."""
+        """Build the error to raise for a transaction that was aborted, or whose outcome is unknown."""
         name = self._session.name
         fatal = self._session.fatal_error
         cause = self._failure or self._end_state.error or fatal
@@ -202,7 +205,7 @@ class Transaction:
 
     @contextmanager
     def _tracked_call(self) -> Iterator[TransactionProducer]:
-        """Enclose a call, which the commit waits for and whose failure prevents the commit."""
+        """Wrap a call such as `send`, so that the commit waits for it and is prevented if it fails."""
         self._loop_guard.check()
         if self._writer is None:
             raise WrongUse("the transaction is not open; use it inside its `with` block")

@@ -49,11 +49,11 @@ class ExpiryCause(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Join:
-    """A member joins, reconnects after a broken stream, or changes its subscription.
+    """Command for a member that joins its group, reconnects, or changes its subscription.
 
-    A `member_epoch` of 0 means that the member holds no partitions. Any other value is the last
-    epoch that it saw. It then keeps its partitions, and the group must already know it. The command
-    is idempotent.
+    A `member_epoch` of 0 means that the member holds no partitions. Any other value is the last epoch
+    that the member saw. The member then keeps its partitions, and must already be in the group. The
+    command is idempotent.
     """
 
     group: GroupName
@@ -71,9 +71,9 @@ class Join:
 
 @dataclass(frozen=True, slots=True)
 class Poll:
-    """The heartbeat of a member that has no stream, such as a KIP-848 consumer.
+    """Command for one heartbeat of a Kafka KIP-848 consumer, which polls for its assignment.
 
-    The member also uses it to join, to subscribe and to acknowledge revocations.
+    The same heartbeat also joins the group, changes the subscription and acknowledges revocations.
     """
 
     group: GroupName
@@ -102,7 +102,10 @@ class Poll:
 
 @dataclass(frozen=True, slots=True)
 class AcknowledgeRevocation:
-    """The member has stopped reading `revoked`, and has made its final commits for them."""
+    """Command with which a member confirms that it has released the `revoked` partitions.
+
+    It has stopped reading them, and has made its final offset commits for them.
+    """
 
     group: GroupName
     member_id: MemberId
@@ -113,7 +116,10 @@ class AcknowledgeRevocation:
 
 @dataclass(frozen=True, slots=True)
 class Leave:
-    """A member leaves its group permanently. A static member that will return only disconnects."""
+    """Command for a member that leaves its group for good.
+
+    A static member that will return does not send it, and only disconnects.
+    """
 
     group: GroupName
     member_id: MemberId
@@ -122,11 +128,11 @@ class Leave:
 
 @dataclass(frozen=True, slots=True)
 class ExpireMember:
-    """One of the caller's timers for a member has expired.
+    """Command to evict a member whose session, rebalance or progress timeout has run out.
 
-    A stale timer has no effect. A REBALANCE timer is stale if the member no longer has a revocation
-    to acknowledge at `member_epoch`. Any other timer is stale if the member joined after that
-    epoch.
+    The command is ignored if it is out of date. For a rebalance timeout, that means that the member has
+    no revocation left to acknowledge at `member_epoch`. For the others, it means that the member joined
+    after that epoch.
     """
 
     group: GroupName
@@ -139,9 +145,9 @@ class ExpireMember:
 
 @dataclass(frozen=True, slots=True)
 class TopicsChanged:
-    """Topics were created or deleted, or gained partitions.
+    """Command that tells a group that topics were created or deleted, or gained partitions.
 
-    The caller sends one command for each group that `queries.groups_to_refresh` returns.
+    The node sends one for each group that `queries.groups_to_refresh` returns.
     """
 
     group: GroupName
@@ -177,10 +183,9 @@ class StoreOffsets:
 
 @dataclass(frozen=True, slots=True)
 class ResetOffsets:
-    """Set committed offsets, even while members are reading the partitions.
+    """Command for an operator's reset of committed offsets, even while members read the partitions.
 
-    The caller has already converted the operator's request (earliest, a time or a shift) to
-    offsets.
+    The node has already converted the request (earliest, a time or a shift) to offsets.
     """
 
     group: GroupName
@@ -220,7 +225,10 @@ class DeleteGroup:
 
 @dataclass(frozen=True, slots=True)
 class ClassicJoin:
-    """Kafka's JoinGroup: a classic member is ready for the next generation, or missed its start."""
+    """Command for Kafka's JoinGroup request, in the classic rebalance protocol.
+
+    The member is ready for the group's next generation, or has missed the start of the current one.
+    """
 
     group: GroupName
     member: MemberInfo
@@ -241,7 +249,10 @@ class ClassicJoin:
 
 @dataclass(frozen=True, slots=True)
 class ClassicSync:
-    """Kafka's SyncGroup. Only the group leader's assignments are used, once per generation."""
+    """Command for Kafka's SyncGroup request, in the classic rebalance protocol.
+
+    Only the assignments that the group's leader sends are used, once per generation.
+    """
 
     caller: ClassicCaller
     assignments: tuple[ClassicAssignment, ...]
@@ -260,7 +271,10 @@ class ClassicLeave:
 
 @dataclass(frozen=True, slots=True)
 class ClassicCommit:
-    """A classic member of the current generation commits offsets, for any partitions."""
+    """Command for an offset commit by a member that uses Kafka's classic group protocol.
+
+    The member must be in the current generation, but need not own the partitions.
+    """
 
     caller: ClassicCaller
     offsets: tuple[OffsetToCommit, ...]
@@ -270,7 +284,10 @@ class ClassicCommit:
 
 @dataclass(frozen=True, slots=True)
 class StageOffsets:
-    """A producer commits offsets in a transaction. They take effect when an `EndStaging` commits them."""
+    """Command to commit offsets within a transaction.
+
+    They stay pending ("staged") until an `EndStaging` commits or discards them.
+    """
 
     caller: ClassicCaller
     """The member, classic or not, that has read up to the offsets. Without one, its epoch is negative."""
@@ -286,7 +303,7 @@ class StageOffsets:
 
 @dataclass(frozen=True, slots=True)
 class EndStaging:
-    """A transaction has ended, so its staged offsets are committed or discarded."""
+    """Command to commit or discard the pending offsets of a transaction that has ended."""
 
     group: GroupName
     producer_id: int

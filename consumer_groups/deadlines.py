@@ -104,7 +104,7 @@ class _MemberTimers:
 
 @dataclass(slots=True)
 class _WatchedGroup:
-    """The parts of a group that the timers depend on, as they were last seen."""
+    """A group's members, owners and topics as last seen, and since when each partition has no owner."""
 
     members: Mapping[MemberId, Member] = field(default_factory=dict)
     owners: Mapping[TopicPartition, MemberId] = field(default_factory=dict)
@@ -113,7 +113,7 @@ class _WatchedGroup:
 
 
 class MemberDeadlines:
-    """Tracks the timers of all members of one coordinator."""
+    """Tracks the session, rebalance and progress timeouts of all group members of one coordinator."""
 
     def __init__(
         self, state: CoordinatorState, now_ms: float, no_progress_ms: float | None = None
@@ -146,9 +146,9 @@ class MemberDeadlines:
             watched.last_progress_ms = now_ms
 
     def update_group(self, name: GroupName, group: Group | None, now_ms: float) -> bool:
-        """Update the timers to the group's new state, which is None if it was deleted.
+        """Start and stop timers to match a group's new state. Return whether its members changed.
 
-        Return False if its members are unchanged.
+        `group` is None if the group was deleted.
         """
         before = self._groups.get(name)
         if group is None:
@@ -168,7 +168,10 @@ class MemberDeadlines:
         return members_changed
 
     def take_due_expiries(self, now_ms: float, wall_ms: int) -> list[ExpireMember]:
-        """Return the commands for the members to expire now. Each is repeated after RETRY_MS."""
+        """Return an ExpireMember command for each member that has timed out.
+
+        A member that is still in its group after RETRY_MS is returned again.
+        """
         found = []
         while self._heap and self._heap[0][0] <= now_ms:
             at_ms, key = heapq.heappop(self._heap)
@@ -185,7 +188,10 @@ class MemberDeadlines:
         return found
 
     def next_deadline_ms(self) -> float | None:
-        """Return when to check for expired members next, or None. It may turn out that none is due."""
+        """Return when to call `take_due_expiries` next, or None if no timer is running.
+
+        That call may find nothing, because heartbeats extend the sessions.
+        """
         return self._heap[0][0] if self._heap else None
 
     def stalled_members(self, now_ms: float, bound_ms: float) -> list[StalledMember]:

@@ -14,7 +14,10 @@ from consumer_groups.types import TopicPartition
 
 
 class GroupErrorReason(Enum):
-    """The stable reasons for a refusal. Each value says whether a retry may succeed."""
+    """The stable error codes with which the group coordinator refuses a request.
+
+    Each value says whether a retry may succeed.
+    """
 
     INVALID_GROUP_NAME = ("INVALID_GROUP_NAME", False)
     INVALID_REQUEST = ("INVALID_REQUEST", False)
@@ -86,12 +89,12 @@ class GroupInvariantViolation(AssertionError):
 
 
 def invariant(condition: object, message: str, **values: object) -> None:
-    """Raise InvariantViolation with the values unless the condition holds."""
+    """Raise GroupInvariantViolation unless the condition holds. It reports the keyword arguments."""
     if not condition:
         raise_violation(message, **values)
 
 
 def raise_violation(message: str, **values: object) -> NoReturn:
-    """Raise InvariantViolation with the values."""
+    """Raise GroupInvariantViolation with the message and the keyword arguments."""
     detail = ", ".join(f"{name}={value!r}" for name, value in values.items())
     raise GroupInvariantViolation(f"{message} ({detail})" if detail else message)

@@ -62,7 +62,10 @@ def available_to_user(limit: int, used: int, held: int) -> int:
 
 
 def explain_share(user: str, held: int) -> str:
-    """Return a clause to append to the message of a refusal. It is empty without a user."""
+    """Return text to append to a "limit reached" error, which says how much the user holds.
+
+    It is empty for a caller without a login.
+    """
     if not user:
         return ""
     return f" (the groups of {user} hold {held}, and the reserve is kept for users who hold less)"

@@ -51,7 +51,7 @@ class Forgotten(Enum):
 
 @dataclass(frozen=True, slots=True)
 class GroupCreated:
-    """A group was created. Its epochs continue above those of all deleted groups."""
+    """A group was created. Its first epoch is above those of deleted groups, so no epoch is reused."""
 
     group: GroupName
     epoch: Epoch
@@ -80,7 +80,10 @@ class MemberJoined:
 
 @dataclass(frozen=True, slots=True)
 class MemberPolled:
-    """The state of a polling member changed. Its epoch becomes the group and target epoch."""
+    """A KIP-848 heartbeat changed the member's polling state.
+
+    The state's new epoch also becomes the group epoch and the target epoch.
+    """
 
     group: GroupName
     member_id: MemberId
@@ -120,7 +123,7 @@ class PatternMatches:
 
 @dataclass(frozen=True, slots=True)
 class TopicsResolved:
-    """The members' subscriptions resolved to these topics, in one version of the catalog."""
+    """The members' subscriptions were matched against the cluster's topics, with this result."""
 
     group: GroupName
     catalog_version: int
@@ -165,7 +168,7 @@ class MemberReconciled:
 
 @dataclass(frozen=True, slots=True)
 class MembersReconciled:
-    """One or more members moved towards their targets."""
+    """Partitions were granted to, revoked from or released by members, as steps of a rebalance."""
 
     group: GroupName
     changes: tuple[MemberReconciled, ...]
@@ -173,7 +176,7 @@ class MembersReconciled:
 
 @dataclass(frozen=True, slots=True)
 class PartitionsFenced:
-    """These partitions were taken from their owners. Commits under the old grants are refused."""
+    """These partitions were taken from their owners at once. Those members' commits are now refused."""
 
     group: GroupName
     partitions: tuple[TopicPartition, ...]
@@ -208,7 +211,7 @@ class StagedOffsets:
 
 @dataclass(frozen=True, slots=True)
 class OffsetsStaged:
-    """A transaction has staged offsets. They replace any that its producer had staged."""
+    """A transaction's pending offsets were stored. They replace the producer's earlier pending ones."""
 
     group: GroupName
     staged: StagedOffsets
@@ -216,7 +219,10 @@ class OffsetsStaged:
 
 @dataclass(frozen=True, slots=True)
 class StagingEnded:
-    """A producer's staged offsets were removed. If it committed them, an OffsetsCommitted follows."""
+    """A producer's pending transactional offsets were removed.
+
+    If the transaction committed, an OffsetsCommitted record follows.
+    """
 
     group: GroupName
     producer_id: int
@@ -240,7 +246,7 @@ class GroupDeleted:
 
 @dataclass(frozen=True, slots=True)
 class RebalanceBegan:
-    """A rebalance began. The group is now classic, has no leader, and awaits all members."""
+    """A rebalance of Kafka's classic protocol began. The group has no leader until all members rejoin."""
 
     group: GroupName
     protocol_type: str
@@ -248,7 +254,7 @@ class RebalanceBegan:
 
 @dataclass(frozen=True, slots=True)
 class ProtocolsOffered:
-    """A classic member joined with these protocols, and is no longer awaited."""
+    """A member has sent its JoinGroup with these protocols, so the rebalance no longer waits for it."""
 
     group: GroupName
     member_id: MemberId
@@ -258,7 +264,10 @@ class ProtocolsOffered:
 
 @dataclass(frozen=True, slots=True)
 class GenerationBegan:
-    """A classic generation began. All members get the group epoch, and the leader is awaited."""
+    """All members of a classic group have rejoined, so a new generation began.
+
+    Each member gets the group epoch as its generation, and the group waits for its leader's assignments.
+    """
 
     group: GroupName
     protocol: str

@@ -41,7 +41,7 @@ class PartitionGrant(NamedTuple):
 class MemberAssignment:
     """A member's complete current assignment.
 
-    Any other partition that the member holds is lost. It must drop that partition immediately,
+    If the member still reads a partition that is not listed, it must drop that partition immediately,
     without committing.
     """
 
@@ -57,7 +57,7 @@ class MemberAssignment:
 
 @dataclass(frozen=True, slots=True)
 class MemberNotifications:
-    """The notifications that a change of members, topics or committed offsets requires."""
+    """What the coordinator must send after a change: new assignments, and which members were removed."""
 
     group: GroupName
     group_epoch: Epoch
@@ -124,7 +124,7 @@ class OffsetsStored:
 
 @dataclass(frozen=True, slots=True)
 class BatchedCommitsResult:
-    """The response to GatheredCommits."""
+    """The response to BatchedCommits."""
 
     refusals: tuple[GroupError | None, ...]
     """The refusal of each commit, or None if it was accepted."""

@@ -69,7 +69,10 @@ class Commit(NamedTuple):
 
     @property
     def negative_offset(self) -> int | None:
-        """The negative offset that this commit stands for, or None if it is a position."""
+        """The negative offset that was committed, or None for an ordinary offset.
+
+        Such a value, like the marker for reading from the start, is stored encoded in `leader_term`.
+        """
         is_negative = self.leader_term > NO_POSITION_TERM and not self.offset
         return NO_POSITION_TERM - self.leader_term if is_negative else None
 
@@ -94,7 +97,7 @@ class ClassicAssignment(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class TopicView:
-    """The facts about a topic that a group needs."""
+    """A topic's id, name and partition count, which is what a consumer group needs to know of it."""
 
     topic_id: TopicId
     name: str
@@ -145,7 +148,10 @@ class TopicCatalog:
         )
 
     def count_partitions_before(self, topic_id: TopicId, serial: PartitionSerial) -> int:
-        """Return how many partitions of the topic were created before `serial`."""
+        """Return how many of the topic's partitions were created before the partition with this serial.
+
+        Serials number all partitions of the cluster in the order of their creation.
+        """
         return bisect_left(self.serials.get(topic_id, ()), serial)
 
     def __contains__(self, partition: TopicPartition) -> bool:
@@ -189,9 +195,10 @@ class MemberInfo:
 
 @dataclass(frozen=True, slots=True)
 class Poller:
-    """What the coordinator has sent to a member that polls, and what that member has reported.
+    """The coordinator's state for a Kafka KIP-848 consumer, which polls for its assignment.
 
-    `coordinator.polling` explains the states of its partitions.
+    It tracks which partitions were sent to the member, and which the member has confirmed or must still
+    release. `coordinator.polling` explains those states.
     """
 
     subscription: Subscription = Subscription()

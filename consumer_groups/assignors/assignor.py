@@ -11,7 +11,7 @@ from consumer_groups.types import MemberId, TopicId, TopicPartition
 
 @dataclass(frozen=True, slots=True)
 class Subscriber:
-    """A member and the topics that it subscribes to."""
+    """An assignor's input for one group member: its id and the topics that it subscribes to."""
 
     member_id: MemberId
     topics: tuple[TopicId, ...]

@@ -146,7 +146,7 @@ def validate_and_sort_offsets(offsets: Iterable[OffsetToCommit]) -> tuple[Offset
 
 
 def check_partitions(partitions: list[TopicPartition]) -> None:
-    """Check that a sorted list of partitions is not empty, too long or repetitive.
+    """Check that a request's sorted list of partitions is not empty or too long, and has no duplicate.
 
     Raises INVALID_REQUEST or TOO_MANY_PARTITIONS.
     """
@@ -192,7 +192,7 @@ def check_in_catalog(partitions: Iterable[TopicPartition], catalog: TopicCatalog
 
 
 def format_partitions(partitions: Iterable[TopicPartition]) -> str:
-    """Format the first NAMED_MAX partitions for an error message."""
+    """List the first few partitions for an error message, and say how many more there are."""
     named = [_format_partition(partition) for partition in partitions]
     more = (
         f" and {len(named) - LISTED_PARTITIONS_MAX} more"

@@ -52,7 +52,10 @@ from consumer_groups.types import NO_MEMBER, ClassicCaller, Epoch, MemberInfo
 
 
 class ClassicPhase(Enum):
-    """The state of a classic group. It is derived, not stored. The values are Kafka's names."""
+    """The rebalance state of a group that uses Kafka's classic protocol.
+
+    It is derived, not stored. The values are Kafka's names.
+    """
 
     EMPTY = "Empty"
     JOINING = "PreparingRebalance"
@@ -70,9 +73,10 @@ def classic_phase(group: Group) -> ClassicPhase:
 def decide_join(
     state: CoordinatorState, command: ClassicJoin
 ) -> tuple[list[Record], MemberNotifications]:
-    """Decide a classic member's JoinGroup request, which may start a rebalance or a generation.
+    """Return the records and notifications for a JoinGroup request of Kafka's classic protocol.
 
-    Raises the errors of `check_join`, `check_classic_bytes_limit` and `resolve_subscriptions`.
+    The request may start a rebalance, or complete one and begin a new generation. Raises the errors of
+    `check_join`, `check_classic_bytes_limit` and `resolve_subscriptions`.
     """
     name = command.group
     info = command.member
@@ -125,9 +129,9 @@ def _rebalance_cause(group: Group, command: ClassicJoin, known: Member | None) -
 
 
 def _begin_generation_if_ready(draft: GroupDecisionDraft) -> None:
-    """Begin a generation if all members have joined.
+    """Begin the group's next generation, if every member has rejoined during the rebalance.
 
-    Each member votes for the first of its protocols that all members offer.
+    The group's protocol is elected: each member votes for the first of its protocols that all support.
     """
     group = draft.group
     if classic_phase(group) is not ClassicPhase.JOINING:
@@ -144,9 +148,10 @@ def _begin_generation_if_ready(draft: GroupDecisionDraft) -> None:
 def decide_sync(
     state: CoordinatorState, command: ClassicSync
 ) -> tuple[list[Record], MemberNotifications]:
-    """Decide a classic member's SyncGroup request. The group leader's request stores the assignments.
+    """Return the records and response for a SyncGroup request of Kafka's classic protocol.
 
-    Raises INCONSISTENT_GROUP_PROTOCOL and the errors of `check_heartbeat` and `check_classic_bytes_limit`.
+    The request of the group's leader stores the members' assignments. Raises INCONSISTENT_GROUP_PROTOCOL
+    and the errors of `check_heartbeat` and `check_classic_bytes_limit`.
     """
     group = check_heartbeat(state, command.caller)
     for claimed, known in (
@@ -180,7 +185,10 @@ def check_heartbeat(state: CoordinatorState, caller: ClassicCaller) -> Group:
 def decide_leave(
     state: CoordinatorState, command: ClassicLeave
 ) -> tuple[list[Record], MemberNotifications]:
-    """Decide a classic member's LeaveGroup request. Raises the errors of `require_classic_member`."""
+    """Return the records and notifications for a LeaveGroup request of Kafka's classic protocol.
+
+    Raises the errors of `require_classic_member`.
+    """
     caller = command.caller
     if not caller.member_id and (group := state.groups.get(caller.group)):
         caller = caller._replace(member_id=group.instances.get(caller.instance_id, NO_MEMBER))

@@ -25,10 +25,11 @@ from consumer_groups.types import NO_EPOCH, NO_MEMBER, ClassicCaller
 
 
 def check_join(state: CoordinatorState, command: ClassicJoin) -> Member | None:
-    """Validate a ClassicJoin. Return the known member or its static predecessor, or None for a new one.
+    """Validate a classic JoinGroup request, and return the existing member that it is for, or None.
 
-    Raises INVALID_GROUP_NAME, INVALID_REQUEST, INCONSISTENT_GROUP_PROTOCOL, GROUP_FULL and the
-    errors of `require_classic_member`.
+    For a static member that has restarted, that is the earlier member with the same instance id. Raises
+    INVALID_GROUP_NAME, INVALID_REQUEST, INCONSISTENT_GROUP_PROTOCOL, GROUP_FULL and the errors of
+    `require_classic_member`.
     """
     info = command.member
     group = state.groups.get(command.group)
@@ -105,7 +106,10 @@ def check_classic_bytes_limit(state: CoordinatorState, group: Group) -> None:
 
 
 def require_classic_member(state: CoordinatorState, caller: ClassicCaller) -> Member:
-    """Return the calling member. Raises UNKNOWN_MEMBER, or INSTANCE_ID_IN_USE if it was replaced."""
+    """Return the group member that sent a request of Kafka's classic protocol.
+
+    Raises UNKNOWN_MEMBER, or INSTANCE_ID_IN_USE if another member has taken over its instance id.
+    """
     member_id = caller.member_id
     group = state.groups.get(caller.group)
     if caller.instance_id and group is not None:

@@ -35,7 +35,7 @@ def encode_record(record: Record) -> bytes:
 
 
 def decode_record(data: bytes) -> Record:
-    """Parse a record from the log. Raises UnreadableGroups."""
+    """Parse a record from the log. Raises UnreadableGroupState."""
     try:
         record = record_from_proto(pb.CoordinatorRecord.FromString(data))
         if record is None:
@@ -60,7 +60,7 @@ def encode_snapshot(state: CoordinatorState) -> bytes:
 
 
 def decode_snapshot(data: bytes) -> CoordinatorState:
-    """Rebuild the state from a snapshot. Raises UnreadableGroups."""
+    """Rebuild the state from a snapshot. Raises UnreadableGroupState."""
     try:
         message = pb.CoordinatorSnapshot.FromString(data)
     except DecodeError as error:
@@ -90,7 +90,7 @@ def decode_snapshot(data: bytes) -> CoordinatorState:
 
 
 def _with_derived_fields(group: Group) -> Group:
-    """Return the group with its derived fields, which a snapshot does not store, filled in."""
+    """Return a decoded group with its indexes and counts rebuilt, which a snapshot does not store."""
     members = group.members
     return replace(
         group,

@@ -33,7 +33,10 @@ def partitions_from_proto(messages: Iterable[pb.TopicPartitions]) -> tuple[Topic
 
 
 def granted_to_proto(granted: Mapping[TopicPartition, Epoch]) -> Iterator[pb.GrantedPartitions]:
-    """Encode partitions with their grant epochs, as one message per topic and epoch."""
+    """Encode a member's partitions, each with the epoch at which the member got it.
+
+    There is one protobuf message per topic and epoch.
+    """
     columns: dict[tuple[TopicId, Epoch], list[PartitionNumber]] = {}
     for partition, epoch in sorted(granted.items()):
         columns.setdefault((partition.topic_id, epoch), []).append(partition.partition)
@@ -42,7 +45,7 @@ def granted_to_proto(granted: Mapping[TopicPartition, Epoch]) -> Iterator[pb.Gra
 
 
 def granted_from_proto(messages: Iterable[pb.GrantedPartitions]) -> dict[TopicPartition, Epoch]:
-    """Decode partitions with their grant epochs."""
+    """Decode a member's partitions, each with the epoch at which the member got it."""
     return {
         TopicPartition(TopicId(message.topic_id), PartitionNumber(number)): Epoch(message.epoch)
         for message in messages
@@ -51,7 +54,7 @@ def granted_from_proto(messages: Iterable[pb.GrantedPartitions]) -> dict[TopicPa
 
 
 def offsets_to_proto(offsets: Iterable[OffsetToCommit]) -> Iterator[pb.TopicPositions]:
-    """Encode the offsets of a record, which must be sorted by partition."""
+    """Encode the offsets of one commit as protobuf messages. They must be sorted by partition."""
     for topic_id, run in groupby(offsets, key=lambda offset: offset[0][0]):
         partitions, committed, terms, metadata = zip(*run, strict=True)
         yield pb.TopicPositions(
@@ -64,7 +67,7 @@ def offsets_to_proto(offsets: Iterable[OffsetToCommit]) -> Iterator[pb.TopicPosi
 
 
 def offsets_from_proto(messages: Iterable[pb.TopicPositions]) -> tuple[OffsetToCommit, ...]:
-    """Decode the offsets of a record. Raises ValueError if the columns differ in length."""
+    """Decode the offsets of one commit. Raises ValueError if a message's lists differ in length."""
     return tuple(
         OffsetToCommit(
             TopicPartition(TopicId(message.topic_id), PartitionNumber(number)),
@@ -86,7 +89,7 @@ def offsets_from_proto(messages: Iterable[pb.TopicPositions]) -> tuple[OffsetToC
 def commits_to_proto(
     commits: Mapping[TopicId, Mapping[PartitionNumber, Commit]],
 ) -> Iterator[pb.TopicPositions]:
-    """Encode the committed offsets of a snapshot.
+    """Encode all committed offsets of a group for a snapshot.
 
     There may be very many, so this avoids running Python code per partition.
     """
@@ -107,7 +110,10 @@ def commits_to_proto(
 def commits_from_proto(
     messages: Iterable[pb.TopicPositions],
 ) -> dict[TopicId, dict[PartitionNumber, Commit]]:
-    """Decode the committed offsets of a snapshot. Raises ValueError if the columns differ in length."""
+    """Decode all committed offsets of a group from a snapshot.
+
+    Raises ValueError if a message's lists differ in length.
+    """
     commits: dict[TopicId, dict[PartitionNumber, Commit]] = {}
     for message in messages:
         size = len(message.partitions)

@@ -52,7 +52,10 @@ from consumer_groups.types import (
 
 
 class GroupDecisionDraft:
-    """The records of one decision about one group, and the group with those records applied."""
+    """Collects the log records that one command produces for a consumer group.
+
+    `group` always shows the group as it will be once those records are applied.
+    """
 
     def __init__(self, group: Group) -> None:
         self.group = group
@@ -68,14 +71,17 @@ class GroupDecisionDraft:
 
     @classmethod
     def for_existing_group(cls, state: CoordinatorState, name: GroupName) -> GroupDecisionDraft:
-        """Start a draft for an existing group. Raises UNKNOWN_GROUP."""
+        """Start collecting records for a group that must exist. Raises UNKNOWN_GROUP."""
         return cls(require_group(state, name))
 
     @classmethod
     def for_new_or_existing_group(
         cls, state: CoordinatorState, name: GroupName, now_ms: int, catalog: TopicCatalog, user: str
     ) -> GroupDecisionDraft:
-        """Start a draft, creating the group for this user if necessary. Raises TOO_MANY_GROUPS."""
+        """Start collecting records for a group, and create the group for `user` if it does not exist.
+
+        Raises TOO_MANY_GROUPS.
+        """
         group = state.groups.get(name)
         if group is not None:
             return cls(group)
@@ -93,7 +99,10 @@ class GroupDecisionDraft:
         return draft
 
     def emit(self, record: Record) -> None:
-        """Add a record, apply it to the group, and note which members `reconcile` must examine."""
+        """Append a log record to the draft, and apply it to the draft's copy of the group.
+
+        Also note the members whose partitions may change, for `reconcile`.
+        """
         group = self.group
         match record:
             case MemberJoined():
@@ -134,7 +143,7 @@ class GroupDecisionDraft:
         self.emit(EpochBumped(self.group.name, epoch, cause, at_ms, member_id, detail))
 
     def compute_target(self) -> None:
-        """Run the assignor to compute a new target at the group epoch."""
+        """Run the group's assignor, and record the result as the new target assignment."""
         group = self.group
         members = group.members_in_join_order()
         name = elected_assignor(member.info.assignor for member in members)
@@ -162,11 +171,14 @@ class GroupDecisionDraft:
         self.emit(TargetAssigned(group.name, group.epoch, group.assignor, ()))
 
     def mark_for_reconcile(self, member_id: MemberId) -> None:
-        """Make `reconcile` examine this member too."""
+        """Make the next `reconcile` check whether this member must gain or release partitions."""
         self._members_to_reconcile[member_id] = None
 
     def reconcile(self) -> None:
-        """Revoke partitions outside their owner's target, and grant free ones where allowed."""
+        """Move members towards the target assignment, by revoking and granting partitions.
+
+        A member gets the unowned partitions of its target only once it has nothing left to release.
+        """
         group = self.group
         for partition in self._freed_partitions:
             wanting = group.wanted_by.get(partition)
@@ -183,7 +195,7 @@ class GroupDecisionDraft:
             self.emit(MembersReconciled(group.name, tuple(changes)))
 
     def _next_member_change(self, group: Group, member: Member) -> MemberReconciled | None:
-        """Return the member's next step towards its target, or None if it has none now."""
+        """Return the partitions to revoke from or grant to the member now, or None for no change."""
         member_id = member.info.member_id
         surplus = [p for p in member.owned if group.wanted_by.get(p) != member_id]
         if surplus:
@@ -196,7 +208,10 @@ class GroupDecisionDraft:
         return None
 
     def notifications(self, but: MemberId = NO_MEMBER) -> MemberNotifications:
-        """Return the notifications to push, except to the given member, which gets the response."""
+        """Return the changed assignments to push to members, and the members that were removed.
+
+        The member `but` is left out, because it gets its assignment in the command's response.
+        """
         notified = {**self._reassigned_members, **self._fenced_members}
         return MemberNotifications(
             self.group.name,
@@ -266,9 +281,10 @@ def require_group(state: CoordinatorState, name: GroupName) -> Group:
 def require_member(
     state: CoordinatorState, name: GroupName, member_id: MemberId, *, classic: bool = False
 ) -> Member:
-    """Return a member of the named group.
+    """Return a member of the named group, or raise UNKNOWN_MEMBER.
 
-    Raises UNKNOWN_MEMBER, also if the group is unknown or the member does not match `classic`.
+    `classic` says whether the member must use Kafka's classic protocol. A member that uses the other
+    protocol, or an unknown group, raises the same error.
     """
     group = state.groups.get(name)
     member = group.members.get(member_id) if group is not None else None

@@ -8,7 +8,7 @@
 | Leave, ExpireMember | MemberRemoved, EpochBumped, TopicsResolved, TargetAssigned, MembersReconciled | UNKNOWN_MEMBER (Leave) |
 | TopicsChanged | TopicsResolved, PartitionsFenced, OffsetsForgotten, EpochBumped, TargetAssigned, MembersReconciled | UNKNOWN_GROUP, STALE_CATALOG, TOO_MANY_* |
 | CommitOffsets | OffsetsCommitted | UNKNOWN_MEMBER, STALE_MEMBER_EPOCH, UNKNOWN_TOPIC, OFFSET_OUT_OF_RANGE, METADATA_TOO_LARGE, TOO_MANY_* |
-| GatheredCommits | one OffsetsCommitted for each group | nothing; the response has each commit's refusal |
+| BatchedCommits | one OffsetsCommitted for each group | nothing; the response has each commit's refusal |
 | StoreOffsets | GroupCreated, OffsetsCommitted | GROUP_NOT_EMPTY, UNKNOWN_*, STALE_CATALOG, and as CommitOffsets |
 | ResetOffsets | PartitionsFenced, OffsetsCommitted, EpochBumped, TargetAssigned, MembersReconciled | UNKNOWN_*, STALE_CATALOG, and as CommitOffsets |
 | StageOffsets | GroupCreated, OffsetsStaged | as the commit of its kind of caller |
@@ -88,7 +88,7 @@ class CoordinatorMachine:
         record: Record,
         offset: int,
     ) -> CoordinatorState:
-        """Return the state after a record."""
+        """Return the coordinator's state after applying one record of its log."""
         return replay(state, record)
 
     def encode(self, record: Record) -> bytes:
@@ -96,7 +96,7 @@ class CoordinatorMachine:
         return codec.encode_record(record)
 
     def decode(self, data: bytes) -> Record:
-        """Parse a record from the log. Raises UnreadableGroups."""
+        """Parse a record from the log. Raises UnreadableGroupState."""
         return codec.decode_record(data)
 
     def snapshot(self, state: CoordinatorState) -> bytes:
@@ -104,7 +104,7 @@ class CoordinatorMachine:
         return codec.encode_snapshot(state)
 
     def restore(self, data: bytes) -> CoordinatorState:
-        """Rebuild the state from a snapshot. Raises UnreadableGroups."""
+        """Rebuild the state from a snapshot. Raises UnreadableGroupState."""
         return codec.decode_snapshot(data)
 
 

@@ -50,11 +50,11 @@ _REBALANCE_CAUSE_BY_EXPIRY = {
 
 
 def decide_join(state: CoordinatorState, command: Join) -> tuple[list[Record], JoinResult]:
-    """Decide the Join of a new or returning member, and compute the assignments that follow.
+    """Return the records and response for a member that joins or reconnects, rebalancing if needed.
 
     Raises INVALID_GROUP_NAME, INVALID_REQUEST, INVALID_PATTERN, UNKNOWN_ASSIGNOR, UNKNOWN_MEMBER,
-    UNKNOWN_TOPIC, STALE_MEMBER_EPOCH, STALE_CATALOG, INSTANCE_ID_IN_USE,
-    INCONSISTENT_GROUP_PROTOCOL, GROUP_FULL or TOO_MANY_*.
+    UNKNOWN_TOPIC, STALE_MEMBER_EPOCH, STALE_CATALOG, INSTANCE_ID_IN_USE, INCONSISTENT_GROUP_PROTOCOL,
+    GROUP_FULL or TOO_MANY_*.
     """
     check_group_name(command.group)
     check_member(command.member, polls=command.is_polling)
@@ -85,7 +85,7 @@ def decide_join(state: CoordinatorState, command: Join) -> tuple[list[Record], J
 def _decide_rejoin(
     state: CoordinatorState, command: Join, known: Member
 ) -> tuple[list[Record], JoinResult]:
-    """Decide the Join of an existing member, which writes records only if its details changed."""
+    """Handle a Join by an existing member. There are records only if the member's details changed."""
     draft = GroupDecisionDraft.for_existing_group(state, command.group)
     info = command.member
     before = known.info
@@ -112,9 +112,10 @@ def _decide_rejoin(
 
 
 def _static_predecessor(draft: GroupDecisionDraft, command: Join) -> Member | None:
-    """Return the member that a static member replaces, or None.
+    """Return the earlier member with the joining member's instance id, which it replaces, or None.
 
-    Raises INSTANCE_ID_IN_USE or GROUP_FULL.
+    Raises INSTANCE_ID_IN_USE if that member is still connected, or GROUP_FULL if there is none and the
+    group has no room.
     """
     group = draft.group
     instance_id = command.member.instance_id
@@ -168,11 +169,13 @@ def _add_member(draft: GroupDecisionDraft, command: Join, replaced: Member | Non
 def decide_acknowledgement(
     state: CoordinatorState, command: AcknowledgeRevocation
 ) -> tuple[list[Record], AcknowledgementResult]:
-    """Decide an AcknowledgeRevocation. Raises UNKNOWN_MEMBER or STALE_MEMBER_EPOCH.
+    """Free the revoked partitions that a member has released, and grant them to their next owners.
+
+    Return the records and the response. Raises UNKNOWN_MEMBER or STALE_MEMBER_EPOCH.
 
     An acknowledgement with a lower epoch than the member's changes nothing. It was sent before the
-    member's latest grant, so it cannot refer to the current revocation. An equal epoch is
-    sufficient, because a partition is granted to a member at most once per epoch.
+    member's latest grant, so it cannot refer to the current revocation. An equal epoch is sufficient,
+    because a partition is granted to a member at most once per epoch.
     """
     member = require_member(state, command.group, command.member_id)
     check_member_epoch(command.group, member, command.member_epoch)
@@ -203,7 +206,7 @@ def decide_leave(
 def decide_expiry(
     state: CoordinatorState, command: ExpireMember
 ) -> tuple[list[Record], MemberExpiryResult]:
-    """Remove a member whose timer has run out. A stale timer changes nothing, and is not an error."""
+    """Remove a member that has timed out. An outdated command changes nothing, and is not an error."""
     group = state.groups.get(command.group)
     member = group.members.get(command.member_id) if group is not None else None
     if group is None or member is None:

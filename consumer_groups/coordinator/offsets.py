@@ -57,10 +57,10 @@ from consumer_groups.types import NO_EPOCH, Epoch, GroupName, PartitionNumber, T
 def decide_commit(
     state: CoordinatorState, command: CommitOffsets
 ) -> tuple[list[OffsetsCommitted], OffsetsStored]:
-    """Decide a member's offset commit.
+    """Validate a member's offset commit, and return the record that stores it and the response.
 
-    A commit is accepted if the member owns each partition (assigned or revoking) through a grant
-    whose epoch is not above the epoch that the member claims.
+    The member must own each partition, even if it is being revoked, and must have got it no later than
+    the epoch that the commit names.
 
     Raises UNKNOWN_MEMBER, STALE_MEMBER_EPOCH (with the affected partitions), UNKNOWN_TOPIC,
     OFFSET_OUT_OF_RANGE, METADATA_TOO_LARGE, INVALID_REQUEST or TOO_MANY_*.
@@ -111,11 +111,11 @@ def _fenced_commit_error(
 def decide_classic_commit(
     state: CoordinatorState, command: ClassicCommit
 ) -> tuple[list[OffsetsCommitted], OffsetsStored]:
-    """Decide a ClassicCommit.
+    """Validate an offset commit of Kafka's classic protocol, and return its records and response.
 
-    It is accepted while the group is JOINING, because members then commit the partitions that they
-    release. Raises REBALANCE_IN_PROGRESS, the errors of `require_current_generation`, and those of `decide_non_member_commit` for
-    invalid offsets.
+    A commit is accepted while members are rejoining, because they then commit the partitions that they
+    release. Raises REBALANCE_IN_PROGRESS, the errors of `require_current_generation`, and those of
+    `decide_non_member_commit` for invalid offsets.
     """
     offsets = validate_and_sort_offsets(command.offsets)
     group = require_current_generation(state, command.caller)
@@ -131,10 +131,11 @@ def decide_classic_commit(
 def decide_batched_commits(
     state: CoordinatorState, command: BatchedCommits
 ) -> tuple[list[OffsetsCommitted], BatchedCommitsResult]:
-    """Decide a GatheredCommits, with the same outcomes as if its commits were decided one by one.
+    """Accept or refuse each offset commit of a batch, and return one merged record per group.
 
-    An accepted commit matters to the next one only through COMMITS_MAX, so the state is updated
-    between them only near that limit. A group's offsets all get the time of its last commit.
+    The outcomes are the same as if the commits were handled one by one. An accepted commit affects the
+    next one only through COMMITTED_OFFSETS_MAX, so the state is updated between them only near that
+    limit. All offsets of a group get the time of its last commit.
     """
     is_near_limit = (
         state.commit_count + sum([len(each.offsets) for each in command.commits])
@@ -168,7 +169,7 @@ def decide_batched_commits(
 
 
 def _merge_commit_records(records: list[OffsetsCommitted]) -> OffsetsCommitted:
-    """Return one record with each partition's last offset. The records are of one group."""
+    """Merge several OffsetsCommitted records of one group, keeping each partition's last offset."""
     if len(records) == 1:
         return records[0]
     newest = {offset.partition: offset for record in records for offset in record.offsets}
@@ -178,10 +179,10 @@ def _merge_commit_records(records: list[OffsetsCommitted]) -> OffsetsCommitted:
 def decide_non_member_commit(
     state: CoordinatorState, command: StoreOffsets
 ) -> tuple[list[Record], OffsetsStored]:
-    """Decide an offset commit by a caller that is not a member. The group must have no members.
+    """Validate an offset commit from outside the group, and return its records and response.
 
-    Raises GROUP_NOT_EMPTY, UNKNOWN_TOPIC, UNKNOWN_PARTITION, STALE_CATALOG, INVALID_GROUP_NAME, and
-    the errors of `decide_commit` for invalid offsets.
+    The group must have no members. Raises GROUP_NOT_EMPTY, UNKNOWN_TOPIC, UNKNOWN_PARTITION,
+    STALE_CATALOG, INVALID_GROUP_NAME, and the errors of `decide_commit` for invalid offsets.
     """
     check_group_name(command.group)
     offsets = validate_and_sort_offsets(command.offsets)
@@ -199,12 +200,12 @@ def decide_non_member_commit(
 def decide_reset(
     state: CoordinatorState, command: ResetOffsets
 ) -> tuple[list[Record], MemberNotifications]:
-    """Decide a ResetOffsets.
+    """Return the records and response for an operator's reset of a group's committed offsets.
 
-    A partition that has an owner is fenced. The owner loses it, and regains it under a new epoch at
-    the new offset. That happens in the same decision, or as soon as the owner has acknowledged its
-    other revocations. A commit that is in flight is refused because of its epoch. Classic members
-    cannot be fenced in this way, so a group that has any raises GROUP_NOT_EMPTY.
+    A member that owns an affected partition loses it at once, and regains it under a new epoch at the
+    new offset. It regains it immediately, or once it has acknowledged its other revocations. Its commits
+    that are in flight are refused because of their epoch. Kafka's classic protocol cannot do that, so a
+    group with classic members raises GROUP_NOT_EMPTY.
 
     Raises UNKNOWN_GROUP, UNKNOWN_TOPIC, UNKNOWN_PARTITION, STALE_CATALOG, and the errors of
     `decide_commit` for invalid offsets.
@@ -238,10 +239,10 @@ def decide_reset(
 def decide_delete_offsets(
     state: CoordinatorState, command: DeleteOffsets
 ) -> tuple[list[Record], OffsetsRemoved]:
-    """Decide a DeleteOffsets.
+    """Return the records and response for deleting a group's committed offsets of some partitions.
 
-    Raises UNKNOWN_GROUP, GROUP_SUBSCRIBED, INVALID_REQUEST or TOO_MANY_PARTITIONS. Raises
-    GROUP_NOT_EMPTY if the topics of some classic member are unknown.
+    Raises UNKNOWN_GROUP, GROUP_SUBSCRIBED, INVALID_REQUEST or TOO_MANY_PARTITIONS. Raises GROUP_NOT_EMPTY
+    if the topics of some classic member are unknown.
     """
     partitions = sorted(command.partitions)
     check_partitions(partitions)
@@ -291,7 +292,7 @@ def decide_expire_offsets(
 def decide_delete_group(
     state: CoordinatorState, command: DeleteGroup
 ) -> tuple[list[Record], OffsetsRemoved]:
-    """Decide a DeleteGroup. Raises UNKNOWN_GROUP or GROUP_NOT_EMPTY."""
+    """Return the records and response for deleting a group. Raises UNKNOWN_GROUP or GROUP_NOT_EMPTY."""
     group = require_group(state, command.group)
     _check_no_members(group)
     _check_not_staged(group, group.staged_partitions())
@@ -309,7 +310,10 @@ def _check_no_members(group: Group) -> None:
 
 
 def _check_not_staged(group: Group, partitions: Iterable[TopicPartition]) -> None:
-    """Raise GROUP_NOT_EMPTY if the commit of a transaction could undo an operator's change."""
+    """Raise GROUP_NOT_EMPTY if an open transaction has pending offsets for one of these partitions.
+
+    Its commit could undo the reset or deletion that an operator is asking for.
+    """
     if staged := tuple(sorted(group.staged_partitions().intersection(partitions))):
         raise GroupError(
             GroupErrorReason.GROUP_NOT_EMPTY,

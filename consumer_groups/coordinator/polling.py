@@ -40,10 +40,11 @@ _NEXT_EPOCH = Epoch(-1)
 
 
 def decide_poll(state: CoordinatorState, command: Poll) -> tuple[list[Record], PollResult]:
-    """Decide a polling member's heartbeat: join it, apply its report, and update its assignment.
+    """Return the records and response for a heartbeat of a Kafka KIP-848 consumer.
 
-    Raises the errors of a Join. After STALE_MEMBER_EPOCH, the member drops all its partitions and
-    joins again.
+    This joins the member if necessary, notes the partitions that it reports, and updates its assignment.
+    Raises the errors of a Join. After STALE_MEMBER_EPOCH, the member drops all its partitions and joins
+    again.
     """
     name = command.group
     member_id = command.member.member_id
@@ -80,7 +81,7 @@ def decide_poll(state: CoordinatorState, command: Poll) -> tuple[list[Record], P
 
 
 def _validated_poller(state: CoordinatorState, command: Poll) -> Poller:
-    """Validate the heartbeat's epoch, and return the member's polling state, or a new one."""
+    """Validate a KIP-848 heartbeat's epoch, and return the member's `Poller`, or a new one at a join."""
     name = command.group
     member_id = command.member.member_id
     epoch = command.member_epoch
@@ -112,7 +113,7 @@ def _validated_poller(state: CoordinatorState, command: Poll) -> Poller:
 
 
 def _apply_report(poller: Poller, command: Poll) -> Poller:
-    """Return the poller's state after applying the member's report."""
+    """Return the member's polling state, updated for the partitions that its heartbeat says it owns."""
     epoch = command.member_epoch
     owned = command.owned
     if command.is_leaving_temporarily:
@@ -147,9 +148,10 @@ def _apply_report(poller: Poller, command: Poll) -> Poller:
 
 
 def _check_offered_topics(group: Group, member: Member, poller: Poller) -> None:
-    """Raise STALE_MEMBER_EPOCH if an offered partition's topic was deleted or unsubscribed.
+    """Raise STALE_MEMBER_EPOCH if the member has yet to confirm a partition of a topic that is gone.
 
-    The client no longer looks that topic up, so it might never report the partition.
+    The topic was deleted or unsubscribed. The client no longer looks it up, so it might never confirm
+    the partition.
     """
     names = set(member.info.subscription.topics)
     for partition in poller.offered:
@@ -163,7 +165,11 @@ def _check_offered_topics(group: Group, member: Member, poller: Poller) -> None:
 
 
 def _advance_towards_owned(member: Member, poller: Poller) -> Poller:
-    """Return the poller's state moved one step towards the partitions that the member owns."""
+    """Return the member's polling state, updated for the partitions that the group now gives it.
+
+    Partitions that the member has lost are withdrawn first. New ones are offered only when the member
+    has released all of those.
+    """
     owned = member.owned
     lost = {p: _NEXT_EPOCH for p in poller.taken if p not in owned or owned[p] > poller.since[p]}
     if lost or poller.withdrawn:
@@ -174,10 +180,10 @@ def _advance_towards_owned(member: Member, poller: Poller) -> Poller:
 
 
 def _with_new_epoch(poller: Poller, epoch: Epoch, reported_epoch: Epoch) -> Poller:
-    """Return the poller's state at its new epoch, with every `_NEXT_EPOCH` replaced by that epoch.
+    """Return the member's polling state at `epoch`, which also replaces each `_NEXT_EPOCH` placeholder.
 
-    `reported_epoch` is the epoch that the member sent, and becomes the oldest valid one. It is 0 if the
-    member has rejoined or is away, which invalidates all its earlier epochs.
+    `reported_epoch` is the epoch in the member's heartbeat, and becomes the oldest valid one. It is 0 if
+    the member has rejoined or has left temporarily, which invalidates all its earlier epochs.
     """
     since, offered, taken, withdrawn = (
         {p: epoch if changed == _NEXT_EPOCH else changed for p, changed in each.items()}

@@ -33,9 +33,9 @@ from consumer_groups.types import (
 
 
 class MemberPhase(Enum):
-    """A member's progress towards its target. It is derived, not stored.
+    """How far a member is in a rebalance: stable, releasing partitions, or waiting for some.
 
-    The values are the numbers of the protobuf enum.
+    It is derived, not stored. The values are the numbers of the protobuf enum.
     """
 
     STABLE = 1
@@ -121,11 +121,11 @@ def check_heartbeat(
     member_epoch: Epoch,
     assigned_count: int,
 ) -> HeartbeatResult:
-    """Check that the member is still in the group, and return whether it is up to date.
+    """Check that a heartbeat's sender is still a member, and whether it has its latest assignment.
 
-    `assigned_count` is the number of partitions in the last assignment that the member saw. Within
-    one epoch, a member with nothing to release can only gain partitions. The epoch and the count
-    together therefore show whether it has seen everything.
+    `assigned_count` is the number of partitions in the last assignment that the member saw. Within one
+    epoch, a member with nothing to release can only gain partitions. The epoch and the count together
+    therefore identify the assignment.
 
     Raises UNKNOWN_MEMBER or STALE_MEMBER_EPOCH.
     """
@@ -183,7 +183,7 @@ def partitions_to_read_from_start(
 
 
 def member_phase(member: Member) -> MemberPhase:
-    """Return the phase of a member."""
+    """Return whether a member is stable, must release partitions, or waits for partitions."""
     if member.revoking or member.awaited:
         return MemberPhase.REVOKING
     return MemberPhase.STABLE if member.is_stable else MemberPhase.WAITING
@@ -198,10 +198,10 @@ def group_phase(group: Group) -> GroupPhase:
 
 
 def unowned_partitions(group: Group) -> tuple[TopicPartition, ...]:
-    """Return the subscribed partitions that have no owner.
+    """Return the partitions of the group's topics that no member owns at the moment.
 
-    It is an alarm if a partition stays unowned for longer than the rebalance timeouts allow. The
-    result is empty for a classic group, whose assignor may leave out any partition.
+    Operators are warned if one stays unowned for longer than the rebalance timeouts allow. The result is
+    empty for a group of Kafka's classic protocol, whose own assignor may leave out any partition.
     """
     if group.protocol_type:
         return ()
@@ -273,10 +273,10 @@ def subscribers_of_topic(group: Group, topic_id: TopicId) -> tuple[MemberId, ...
 def groups_to_refresh(
     state: CoordinatorState, after: TopicCatalog, before: TopicCatalog | None = None
 ) -> tuple[GroupName, ...]:
-    """Return the sorted names of the groups that need a TopicsChanged command.
+    """Return the sorted names of the groups that a change of the cluster's topics may affect.
 
-    Only the topics that differ between the two catalogs are examined. A new leader does not know
-    what its predecessor saw, so it omits `before`, and all topics are examined. The result may
+    Each needs a TopicsChanged command. Only the topics that differ between `before` and `after` are
+    examined. A new coordinator leader omits `before`, so that all topics are examined. The result may
     include unaffected groups, but never omits an affected one.
     """
     earlier = before.by_name if before is not None else {}

@@ -55,7 +55,7 @@ from consumer_groups.types import (
 
 
 def replay(state: CoordinatorState, record: Record) -> CoordinatorState:
-    """Return the state after a record."""
+    """Return the coordinator's state after applying one record of its log."""
     group = state.groups.get(record.group)
     match record:
         case GroupCreated() if group is None:
@@ -81,10 +81,9 @@ def replay(state: CoordinatorState, record: Record) -> CoordinatorState:
 
 
 def replay_all(state: CoordinatorState, records: Iterable[Record]) -> CoordinatorState:
-    """Return the state after all the records, as if `replay` were called for each.
+    """Return the coordinator's state after applying all these records of its log.
 
-    In a run of consecutive commits, each group's offsets are copied once instead of once per
-    commit.
+    For consecutive offset commits, each group's offsets are copied only once.
     """
     commits: dict[GroupName, list[OffsetsCommitted]] = {}
     for record in records:

@@ -40,12 +40,12 @@ from consumer_groups.types import Epoch, TopicPartition
 def decide_stage_offsets(
     state: CoordinatorState, command: StageOffsets
 ) -> tuple[list[Record], OffsetsStored]:
-    """Decide a StageOffsets.
+    """Validate offsets that a transaction commits, and return the records that store them as pending.
 
-    A member is fenced as in an ordinary commit, but may stage offsets during a rebalance. A caller
-    that names no member may do so even if the group has members, as in Kafka.
+    The member is checked as in an ordinary commit, but may do this during a rebalance. As in Kafka, a
+    request that names no member is accepted even if the group has members.
 
-    Raises the errors of `commit`, `decide_classic_commit` and `store`.
+    Raises the errors of `decide_commit`, `decide_classic_commit` and `decide_non_member_commit`.
     """
     name, member_id, _, epoch = caller = command.caller
     check_group_name(name)
@@ -93,9 +93,9 @@ def decide_stage_offsets(
 def decide_end_staging(
     state: CoordinatorState, command: EndStaging
 ) -> tuple[list[Record], OffsetsStored]:
-    """Commit or discard the offsets that a transaction has staged.
+    """Return the records that commit or discard the pending offsets of a finished transaction.
 
-    The response counts the offsets that were staged, which may be none.
+    The response counts the offsets that were pending, which may be none.
     """
     group = state.groups.get(command.group)
     staged = None if group is None else _staged_by_producer(group, command.producer_id)
@@ -113,7 +113,10 @@ def decide_end_staging(
 def supersede_staged_offsets(
     state: CoordinatorState, decided: tuple[Sequence[Record], Response]
 ) -> tuple[Sequence[Record], Response]:
-    """Add records to the decision of plain commits that remove offsets staged for the same partitions."""
+    """Extend the records of ordinary offset commits, so that they override open transactions.
+
+    The added records remove the transactions' pending offsets for the same partitions.
+    """
     records, response = decided
     for record in decided[0]:
         group = state.groups.get(record.group)
@@ -124,7 +127,10 @@ def supersede_staged_offsets(
 
 
 def _drop_earlier_staged(group: Group, ranks: Mapping[TopicPartition, float]) -> Iterator[Record]:
-    """Yield the records that remove each staged offset whose rank is below its partition's in `ranks`."""
+    """Yield records that remove pending transactional offsets that arrived before a committed one.
+
+    A rank is an offset's place in the order of arrival. `ranks` has the committed rank by partition.
+    """
     for staged in group.staged:
         kept = {
             p: rank for p, rank in _ranks_by_partition(staged).items() if rank >= ranks.get(p, 0)

@@ -78,18 +78,18 @@ class Member:
     """Whether the classic group waits for this member to join or, as its leader, to assign."""
 
     def metadata_of(self, protocol: str) -> bytes:
-        """Return the member's metadata for a protocol that it offers."""
+        """Return the metadata that this classic member sent in JoinGroup for the given protocol."""
         return self.metadata[self.protocols.index(protocol)]
 
     @property
     def is_stable(self) -> bool:
-        """Whether the member owns its whole target and nothing else, and is not awaited."""
+        """Whether the member owns exactly its target partitions, and no rebalance is waiting for it."""
         return not self.awaited and not self.revoking and len(self.owned) == len(self.target)
 
 
 @dataclass(frozen=True, slots=True)
 class Rebalance:
-    """One advance of the group epoch, with its cause."""
+    """An entry in a group's history of rebalances: a new group epoch and its cause."""
 
     epoch: Epoch
     cause: Cause
@@ -135,7 +135,7 @@ class Group:
     A group stays classic until a member of another kind joins.
     """
     leader: MemberId = NO_MEMBER
-    """The leader of the current classic generation, or NOBODY while members are joining."""
+    """The leader of the current classic generation, or NO_MEMBER while members are joining."""
     creator: str = ""
     """The user whose call created the group. The group counts against that user's share of the
     coordinator's limits. It is empty without a login, and for groups of an older release."""
@@ -144,7 +144,7 @@ class Group:
 
     @property
     def classic_bytes(self) -> int:
-        """The total size of the classic members' metadata and assignments."""
+        """The total size of the metadata and assignments of members that use Kafka's classic protocol."""
         members = self.members.values() if self.protocol_type else ()
         return sum(map(len, chain([m.assignment for m in members], *[m.metadata for m in members])))
 
@@ -158,12 +158,15 @@ class Group:
         return frozenset(offset.partition for each in self.staged for offset in each.offsets)
 
     def resumable_commit_of(self, partition: TopicPartition) -> Commit | None:
-        """Return the commit to resume from, or None if there is none or it is a negative offset."""
+        """Return the partition's committed offset, or None if it has none at which reading can resume.
+
+        A commit of a negative offset, such as a reset to the start, gives None too.
+        """
         commit = self.commit_of(partition)
         return None if commit is None or commit.negative_offset else commit
 
     def is_reset_to_start(self, partition: TopicPartition) -> bool:
-        """Return whether the last commit says that the partition must be read from its start."""
+        """Return whether the partition's committed offset is the marker for reading from the start."""
         commit = self.commit_of(partition)
         return commit is not None and commit.negative_offset == FROM_START
 
@@ -232,7 +235,7 @@ def _bucket_index(name: GroupName) -> int:
 
 
 class CreatorUsage(NamedTuple):
-    """How much of a coordinator's limits the groups of one creator take."""
+    """What one user's groups count toward the coordinator's limits on groups, offsets and bytes."""
 
     groups: int = 0
     commit_count: int = 0
@@ -242,7 +245,7 @@ class CreatorUsage(NamedTuple):
 def add_usage(
     holdings: Mapping[str, CreatorUsage], user: str, more: CreatorUsage
 ) -> dict[str, CreatorUsage]:
-    """Return a copy with `more` added to the user's usage. The numbers in `more` may be negative."""
+    """Return a copy of the usage per user, with `more` added for `user`. `more` may be negative."""
     after = dict(holdings)
     holding = CreatorUsage(*map(add, after.pop(user, CreatorUsage()), more))
     if holding.groups:
@@ -268,5 +271,5 @@ class CoordinatorState:
     """How much of the limits the groups of each creator use."""
 
     def usage_of(self, user: str) -> CreatorUsage:
-        """Return how much of the coordinator's limits the groups that this user created use."""
+        """Return how many groups, offsets and bytes count toward this user's share of the limits."""
         return self.usage_by_creator.get(user, CreatorUsage())

@@ -37,7 +37,7 @@ from consumer_groups.types import (
 
 
 def check_catalog_not_stale(group: Group, catalog: TopicCatalog) -> None:
-    """Raise STALE_CATALOG if the catalog is older than one that the group has already seen."""
+    """Raise STALE_CATALOG if this node's topic metadata is older than what the group has already seen."""
     if catalog.version < group.catalog_version:
         raise GroupError(
             GroupErrorReason.STALE_CATALOG,
@@ -62,10 +62,10 @@ def check_topics_exist(
 
 
 def resolve_subscriptions(draft: GroupDecisionDraft, catalog: TopicCatalog) -> bool:
-    """Resolve all subscriptions, and return whether the group's topics changed.
+    """Match the members' topic names and patterns against the cluster's topics, and record the result.
 
-    Raises STALE_CATALOG, INVALID_PATTERN, TOO_MANY_PATTERNS, TOO_MANY_TOPICS or
-    TOO_MANY_PARTITIONS.
+    Return whether the group's topics changed. Raises STALE_CATALOG, INVALID_PATTERN, TOO_MANY_PATTERNS,
+    TOO_MANY_TOPICS or TOO_MANY_PARTITIONS.
     """
     check_catalog_not_stale(draft.group, catalog)
     if not draft.group.younger_from and catalog.next_serial:
@@ -114,10 +114,10 @@ def drop_unsubscribed_topics(draft: GroupDecisionDraft) -> None:
 
 
 def apply_catalog(draft: GroupDecisionDraft, catalog: TopicCatalog) -> bool:
-    """Update the group to this version of the catalog, and return whether its topics changed.
+    """Update a group to the cluster's current topics, and return whether its own topics changed.
 
-    The partitions of deleted topics are fenced immediately, without waiting for a revocation,
-    because they will never have another owner. Their committed offsets are deleted.
+    Members lose the partitions of deleted topics at once, without a revocation, because those will never
+    have another owner. Their committed offsets are deleted.
     """
     changed = resolve_subscriptions(draft, catalog)
     group = draft.group
@@ -151,11 +151,11 @@ def _matching_topic_ids(text: str, catalog: TopicCatalog) -> tuple[TopicId, ...]
 
 
 def _inferred_younger_from(group: Group, catalog: TopicCatalog) -> PartitionSerial:
-    """Estimate the first partition serial after the creation of a group that does not record it.
+    """Estimate which partitions are newer than a group that an older release created.
 
-    An older version created such a group. Partitions that were added since the group last resolved its
-    topics are certainly newer than the group. All earlier partitions count as older, as they did in
-    that version.
+    Return the first such partition's serial, its number in the cluster's order of creation. Partitions
+    that were added since the group last resolved its topics are certainly newer than the group. All
+    earlier partitions count as older, as they did in that release.
     """
     added = [
         serials[view.partition_count]
@@ -166,7 +166,7 @@ def _inferred_younger_from(group: Group, catalog: TopicCatalog) -> PartitionSeri
 
 
 def _topic_view_for_group(group: Group, catalog: TopicCatalog, topic_id: TopicId) -> TopicView:
-    """Return the topic's view, with the number of its partitions that are newer than the group."""
+    """Return the topic's `TopicView`, with the count of partitions that were created after the group."""
     view = catalog.by_id[topic_id]
     if not group.younger_from:
         return view

@@ -33,10 +33,10 @@ def compile_pattern(text: str) -> Pattern:
 
 
 class _Automaton:
-    """Builds the states of an automaton. State 0 is the accepting state.
+    """The nondeterministic automaton of a topic pattern. State 0 is the accepting state.
 
-    `consumes[i]` is the set of characters that state i accepts, or None if it branches. `after[i]`
-    lists its successors.
+    `consumes[i]` is the set of characters that state i accepts, or None if the state only branches.
+    `successors[i]` lists the states that follow it.
     """
 
     def __init__(self, text: str) -> None:
@@ -63,7 +63,7 @@ class _Automaton:
         return len(self.consumes) - 1
 
     def _add_states_for(self, node: PatternNode, then: int) -> int:
-        """Add the states for `node`, followed by the state `then`, and return the first of them."""
+        """Add states that match the syntax tree `node` and lead to state `then`. Return the first."""
         match node:
             case CharacterSet():
                 return self._add_state(node.allowed, then)
@@ -137,10 +137,10 @@ class Pattern:
         return len(self._state_sets) - 1
 
     def _compute_transition(self, current: int, character: str) -> tuple[int, int]:
-        """Compute and cache the transition from the set `current` on a character.
+        """Compute and cache which set of automaton states follows the set `current` on a character.
 
-        Return the index of the next set and the index of `current`, which changes if the cache was
-        cleared.
+        Sets are identified by their index in the cache. Return the index of the next set, and the
+        index of `current`, which changes if the cache had to be cleared.
         """
         states = self._state_sets[current]
         if len(self._state_sets) >= PATTERN_CACHE_MAX:
@@ -156,7 +156,10 @@ class Pattern:
         return following, current
 
     def _epsilon_closure(self, states: tuple[int, ...] | list[int]) -> tuple[int, ...]:
-        """Return the consuming states, and the accepting state 0, reachable without input."""
+        """Return the automaton states that are reachable from `states` without reading a character.
+
+        States that only branch are left out.
+        """
         found: dict[int, None] = {}
         pending = list(states)
         while pending:

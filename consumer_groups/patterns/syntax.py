@@ -220,7 +220,10 @@ class _Parser:
 
 
 def literal_prefixes(text: str) -> list[str]:
-    """Return prefixes such that every matching name begins with one. Raises INVALID_PATTERN."""
+    """Return literal prefixes of a topic pattern: each name that it matches begins with one of them.
+
+    Raises INVALID_PATTERN.
+    """
     return _literal_prefixes_of(parse(text))
 
 

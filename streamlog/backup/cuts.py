@@ -109,9 +109,10 @@ class CutTaker:
             calls.register(step, PauseRequest, partial(self._serve_commit_pause_step, step))
 
     async def take_cut(self, request: pb.TakeCutRequest) -> pb.TakeCutResponse:
-        """Take a consistent cut of all partitions and coordinators, and pin its state for reading.
+        """Take a consistent snapshot ("cut") of all partition ends and coordinator states for a backup.
 
-        Raises a retriable StreamlogError if a leader is missing or has changed.
+        The states are kept in memory for `read_cut`. Raises a retriable StreamlogError if a leader is
+        missing or has changed.
         """
         _check_patterns(request.excluded)
         cut = pb.TakeCutResponse(
@@ -169,7 +170,7 @@ class CutTaker:
         return cut
 
     async def read_cut(self, request: pb.ReadCutRequest) -> pb.ReadCutResponse:
-        """Return a page of the state that a cut has pinned, from the node that holds it."""
+        """Return one page of the state that `take_cut` captured, from the node that keeps it."""
         name, _, number = request.source.partition("/")
         topic = self._cluster.view.topic(name) if is_internal(name) else None
         for to in _partition_ids_of(topic):
@@ -178,7 +179,10 @@ class CutTaker:
         return await self._pins.read_page(request)
 
     async def hold_queues(self, request: pb.HoldQueuesRequest) -> pb.HoldQueuesResponse:
-        """Begin, renew or end a hold that keeps stored queues and hubs from trimming their topics."""
+        """Begin, renew or end a backup's hold on queues and MQTT backlogs.
+
+        While the hold lasts, they delete no consumed messages from their topics.
+        """
         view = self._cluster.view
         if view.topic(MESSAGING_TOPIC):  # Otherwise some nodes may be too old to know the call.
             await _call_each_partition(
@@ -202,9 +206,9 @@ class CutTaker:
         excluded: Sequence[str],
         pin_groups: Callable[[], Awaitable[None]],
     ) -> _BoundsByPartition:
-        """Pause transaction commits, and pin the groups and queues meanwhile.
+        """Pause transaction commits, and meanwhile capture the state of consumer groups and queues.
 
-        Return the bounds, taken during the pause, of the partitions that have had transactions.
+        Return the offset ranges, read during the pause, of the partitions that have had transactions.
         """
         coordinators = _partition_ids_of(metadata.topics_by_name.get(TRANSACTIONS_TOPIC))
         if not coordinators or not (included := await _partitions_to_save(metadata, excluded)):
@@ -235,10 +239,10 @@ class CutTaker:
     async def _fetch_bounds(
         self, metadata: MetadataState, partitions: Sequence[PartitionId], *, is_probe: bool = False
     ) -> _BoundsByPartition:
-        """Ask the partitions' leaders for their committed ranges.
+        """Ask the partitions' leaders for the start and end offsets of their committed records.
 
-        Stored queues that are deleted meanwhile are left out. Applications may create and delete queues
-        all the time, so a new cut would fare no better.
+        The topics of queues that are deleted meanwhile are left out instead of failing the backup.
+        Applications may create and delete queues all the time, so a retry would fare no better.
         """
         request = BoundsRequest(is_probe=is_probe)
         found = _BoundsByPartition()
@@ -295,7 +299,10 @@ class CutTaker:
 async def _call_each_partition(
     partitions: Sequence[PartitionId], ask: Callable[[PartitionId], Awaitable[_AnswerT]]
 ) -> dict[PartitionId, _AnswerT]:
-    """Ask every partition, even if some fail, and then raise the first failure."""
+    """Call `ask` concurrently for every partition, and return the results by partition.
+
+    If a call fails, the others still run, and the first failure is raised at the end.
+    """
     answers: dict[PartitionId, _AnswerT] = {}
     failure: StreamlogError | None = None
     remaining = iter(partitions)
@@ -332,9 +339,9 @@ def _partition_ids_of(topic: Topic | None) -> list[PartitionId]:
 async def _partitions_to_save(
     metadata: MetadataState, excluded: Sequence[str]
 ) -> list[PartitionId]:
-    """Return the partitions to save, without excluded, internal and half-restored topics.
+    """Return the partitions that a backup saves: those of all topics but excluded and internal ones.
 
-    Half of a restored topic must not pass for a whole one.
+    A topic whose restore has not finished is left out too, so that it cannot pass for a complete one.
     """
     found = []
     for count, topic in enumerate(metadata.topics.values(), start=1):

@@ -45,7 +45,10 @@ _LOG = logging.getLogger(__name__)
 
 
 class ErasureListState(NamedTuple):
-    """The list of the newest key erasures. Each entry is a serialized `State` with one erasure."""
+    """The most recent requests to erase record keys, which a restore must apply again.
+
+    Each entry is a serialized `State` message with one erasure.
+    """
 
     entries: tuple[bytes, ...] = ()
     size_bytes: int = 0
@@ -53,7 +56,7 @@ class ErasureListState(NamedTuple):
 
 
 class ErasureMachine(StateMachine[ErasureListState, Erasure, Erasure]):
-    """The state machine of `__erasures`. A command is the record to append, apart from its number."""
+    """The state machine of the topic `__erasures`, which numbers and lists erasures of record keys."""
 
     def initial(self) -> ErasureListState:
         return ErasureListState()
@@ -124,7 +127,7 @@ class _ErasureCoordinator(PartitionCoordinator[ErasureListState, Erasure, Erasur
 
 
 class ErasureList(CoordinatorSet[_ErasureCoordinator]):
-    """Runs a node's replica of the list of key erasures in `__erasures`, if it has one."""
+    """Runs this node's replica of `__erasures`, the list of erased record keys, if it has one."""
 
     def __init__(
         self,
@@ -152,7 +155,7 @@ class ErasureList(CoordinatorSet[_ErasureCoordinator]):
 
 
 class ErasureRecorder(CoordinatorForwarder[_ErasureCoordinator]):
-    """Adds the key erasures that this node has ordered to the list in `__erasures`."""
+    """Records in `__erasures` which record keys were erased, so that a restore can erase them again."""
 
     def __init__(
         self, view: ClusterView, calls: PartitionLeaderCalls, replicas: ErasureList, clock: Clock
@@ -164,9 +167,9 @@ class ErasureRecorder(CoordinatorForwarder[_ErasureCoordinator]):
     async def record(
         self, topic: str, topic_id: int, keys: Sequence[bytes], before_offsets: Mapping[int, int]
     ) -> None:
-        """Add an erasure to the list, and return once it is committed. Raises StreamlogError.
+        """Add hashes of a topic's erased keys to `__erasures`, and return once that is committed.
 
-        A cluster of an older version has no backups, and so needs no list.
+        Do nothing if the cluster version is too old for backups. Raises StreamlogError.
         """
         assert self._view.state is not None
         if self._view.state.cluster_version < VERSION_WITH_RESTORE or not before_offsets:

@@ -24,7 +24,7 @@ from streamlog.model.messaging.features import features_of_entry
 
 
 class BackupFeature(NamedTuple):
-    """Something in a backup that only clusters with a certain version can store."""
+    """A feature that a backup uses, with the cluster version that is needed to restore it."""
 
     name: str
     version: int
@@ -33,7 +33,10 @@ class BackupFeature(NamedTuple):
 
 
 def newest_feature(state: State) -> BackupFeature | None:
-    """Return the feature of the state that needs the highest version. Raises StreamlogError."""
+    """Return the feature in a backup's state that needs the highest cluster version, or None.
+
+    Raises StreamlogError if the state is invalid.
+    """
     return max(_features_of(state), key=lambda each: each.version, default=None)
 
 

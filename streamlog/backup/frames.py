@@ -42,7 +42,7 @@ _EMPTY_BATCH_FLAGS: Final = format_.FORMAT_VERSION | format_.CODEC_NONE << forma
 
 
 async def bounds_of(partition: LocalPartition, request: BoundsRequest) -> Bounds:
-    """Return the partition's committed range, and the transactions that are open in it."""
+    """Return the start and end of a partition's committed records, and its open transactions."""
     if not request.is_probe:
         await partition.last_offset()
     bounds = Bounds(
@@ -64,9 +64,9 @@ async def bounds_of(partition: LocalPartition, request: BoundsRequest) -> Bounds
 async def read_frames(
     request: pb.ReadFramesRequest, partition: LocalPartition, answer: pb.ReadFramesResponse
 ) -> None:
-    """Put the frames from the requested offset on into `answer`.
+    """Read a partition's stored batches from the requested offset on into `answer`, for a backup.
 
-    They have only the records that were committed when the cut was taken.
+    Records of transactions that had not committed when the backup's snapshot was taken are left out.
     """
     bounds = request.bounds
     offset = Offset(request.offset)
@@ -117,7 +117,10 @@ async def restore_frames(
     partition: LocalPartition,
     answer: pb.RestoreFramesResponse,
 ) -> None:
-    """Append a backup's frames if they continue the log, and put its committed end into `answer`."""
+    """Append a backup's batches to a partition, if they begin exactly at the end of its log.
+
+    In either case, `answer` gets the partition's committed end offset.
+    """
     if frames := request.frames:
         drafts = await worker.run(
             partial(_validated_drafts, frames, partition.topic_id, partition.number)
@@ -141,14 +144,17 @@ async def restore_frames(
 
 
 def empty_draft(span: int, topic_id: int = 0, partition: int = 0) -> BatchDraft:
-    """Return a batch that takes 1 to SPAN_MAX offsets, and has no records."""
+    """Return a batch without records that takes `span` offsets, from 1 to BATCH_OFFSETS_MAX."""
     draft = BatchDraft(topic_id, partition, _EMPTY_BATCH_FLAGS, span - 1, 0, 0, 0, 0, b"", 0)
     draft.payload_checksum = format_.payload_crc32c(draft, b"")
     return draft
 
 
 def _validated_drafts(frames: bytes, topic_id: int, partition: int) -> list[BatchDraft]:
-    """Check the frames as thoroughly as the cleaner would, and return the batches to append."""
+    """Validate a backup's stored batches down to their records, and return them ready to append.
+
+    The check is as thorough as that of compaction, which would otherwise fail on them later.
+    """
     drafts: list[BatchDraft] = []
     checked = 0
     end = None

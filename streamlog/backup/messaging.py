@@ -29,9 +29,9 @@ from streamlog.model.messaging.entries import (
 
 
 def pieces_of_catalog(stored: CatalogState) -> Iterator[State]:
-    """Yield the messaging catalog's entries, and then the hub's state, as pieces of a backup.
+    """Yield virtual hosts, exchanges, queues and bindings, and then MQTT state, for a backup.
 
-    Some pieces are empty, so that producing each one takes little time.
+    An entry that is not saved yields an empty piece, so that each step of the iterator is quick.
     """
     for bucket in stored.buckets:
         for data in bucket.values():
@@ -46,7 +46,7 @@ def pieces_of_catalog(stored: CatalogState) -> Iterator[State]:
 
 
 async def restore_catalog(core: MessagingCore, saved: Sequence[bytes]) -> None:
-    """Declare a backup's catalog entries. Raises StreamlogError.
+    """Declare the virtual hosts, exchanges, queues and bindings of a backup. Raises StreamlogError.
 
     Each entry must come after the entries that it depends on.
     """
@@ -68,9 +68,9 @@ def _belongs_in_backup(entry: CatalogEntry) -> bool:
 
 
 def decode_saved_entry(data: bytes) -> CatalogEntry:
-    """Decode a saved catalog entry. Raises StreamlogError for an invalid one.
+    """Decode and validate a backup's virtual host, exchange, queue or binding. Raises StreamlogError.
 
-    The catalog's leader would stop if it got an entry that it cannot decide.
+    An invalid entry must be refused here, because it would stop the messaging catalog's leader.
     """
     try:
         entry = decode_entry(data)

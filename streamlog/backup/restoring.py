@@ -57,7 +57,10 @@ _HUB_METHOD: Final = "RestoreHub"
 
 
 class StateRestorer:
-    """Forwards the pieces of a backup's state to their coordinators, and stores the ones sent here."""
+    """Restores a backup's group offsets, queues, scheduled messages, schemas and messaging state.
+
+    It sends each item to the coordinator that owns it, and stores the items sent to this node.
+    """
 
     def __init__(
         self,
@@ -81,7 +84,10 @@ class StateRestorer:
         calls.register(_HUB_METHOD, State, self._store_in_hub)
 
     async def restore(self, request: RestoreStateRequest) -> RestoreStateResponse:
-        """Restore pieces of saved state, and return once all are committed. Raises StreamlogError."""
+        """Send each item in a part of a backup to its coordinator, and wait until all are committed.
+
+        Raises StreamlogError.
+        """
         state = parse(State, request.state)
         state.ClearField("access")  # AlterAccess restores those entries.
         if (count := sum(len(pieces) for _, pieces in state.ListFields())) > PIECES_MAX:
@@ -165,9 +171,9 @@ class StateRestorer:
     async def _store_checked_schema(
         self, partition: LocalPartition, piece: RegistrySnapshot
     ) -> None:
-        """Store a piece of the registry, after checking that all nodes can parse its schema.
+        """Restore one part of the schema registry, after checking that all nodes can parse its schema.
 
-        The earlier pieces must be stored already, because the schema may refer to them.
+        The earlier parts must be restored already, because the schema may refer to them.
         """
         registry = self._registry.coordinator_on(partition)
         for each in piece.schemas:

@@ -22,7 +22,7 @@ from streamlog.serving.handlers import HandlerFactory, RequestT
 
 
 class BackupService:
-    """Answers the calls of `streamlog backup`."""
+    """Implements the gRPC service that the command `streamlog backup` calls."""
 
     def __init__(
         self,
@@ -39,7 +39,7 @@ class BackupService:
         self._restorer = restorer
 
     def service(self, handlers: HandlerFactory) -> Service:
-        """Return BackupService for the listeners."""
+        """Return the gRPC service definition, with its handlers, for the node's listeners."""
 
         def handler(
             kind: type[RequestT], method: Callable[[IncomingCall, RequestT], Awaitable[Message]]

@@ -47,13 +47,16 @@ class _PinnedState:
 
 
 class PinnedStates:
-    """The immutable states that a node keeps for a backup's cut, until they have been read."""
+    """Keeps the coordinator and metadata states that a backup captured, until it has read them."""
 
     def __init__(self) -> None:
         self._pins: dict[str, dict[int, _PinnedState]] = {}
 
     def add(self, source: str, cut_id: int, pieces: Iterator[pb.State], page: int = 0) -> None:
-        """Pin the unread pieces of a source for a cut. `page` is the number of the next page."""
+        """Keep the unread `pieces` of one source, such as a coordinator, for the backup `cut_id`.
+
+        `page` is the number of the page that the backup must request next.
+        """
         pins = self._pins.setdefault(source, {})
         if len(pins) >= PINS_MAX:
             pins.pop(next(iter(pins))).expiry.cancel()
@@ -63,7 +66,10 @@ class PinnedStates:
     async def pin_coordinator(
         self, coordinators: CoordinatorSet[Any], partition: LocalPartition, request: PinRequest
     ) -> PinResponse:
-        """Pin everything that a coordinator had committed before the call."""
+        """Capture a coordinator's committed state for a backup, and return that state's version.
+
+        Nothing is kept if the backup already has that version.
+        """
         coordinator = coordinators.coordinator_on(partition)
         name = coordinators.topic.name
         state, applied = await coordinator.read(lambda state: (state, coordinator.applied_end))
@@ -73,7 +79,10 @@ class PinnedStates:
         return PinResponse(version=version)
 
     async def read_page(self, request: ReadCutRequest) -> ReadCutResponse:
-        """Return the next page. Raises LEADER_NOT_AVAILABLE if the caller needs a new cut."""
+        """Serialize and return the next page of a state that a backup has captured.
+
+        Raises LEADER_NOT_AVAILABLE if that state is gone, so that the backup must capture it again.
+        """
         pin = self._pins.get(request.source, {}).pop(request.cut_id, None)
         if pin is None or pin.next_page != request.page:
             raise leader_unavailable_error(

@@ -45,7 +45,10 @@ async def await_metadata(
 
 
 async def serve_await_metadata(view: ClusterView, _: IncomingCall, data: bytes) -> bytes:
-    """Serve AwaitMetadata: respond once the offset is applied. The caller sets the timeout."""
+    """Handle another node's AwaitMetadata call: respond once this node has applied the requested offset.
+
+    The caller sets the timeout.
+    """
     await view.wait_until_applied(
         Position(decode_request(pb.AwaitMetadataRequest, data).metadata_offset)
     )

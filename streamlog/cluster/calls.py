@@ -50,7 +50,7 @@ class PeerChannels:
         timeout_ms: float,
         node_id: int | None = None,
     ) -> bytes:
-        """Call a method of the service at an address. Raises StreamlogError or CallFailed.
+        """Call an RPC method on the node at `address`. Raises StreamlogError or CallFailed.
 
         If `node_id` is given, the node at that address must have this id.
         """
@@ -98,7 +98,7 @@ def failure_reason_of(error: Exception) -> str:
 
 
 def to_call_failed(error: StreamlogError) -> CallFailed:
-    """Convert a refusal to the exception that a handler must raise."""
+    """Convert a StreamlogError to the CallFailed that an RPC handler raises to send it to the caller."""
     return CallFailed(
         StatusCode(error.reason.info.code),
         error.message,
@@ -118,7 +118,7 @@ def decode_request(message: type[MessageT], request: bytes) -> MessageT:
 def not_leader_error(
     leader_node_id: int | None, address: str | None, detail: str
 ) -> StreamlogError:
-    """Return the NOT_LEADER error of a node that does not lead the metadata."""
+    """Return the NOT_LEADER error with which a node other than the metadata leader refuses a command."""
     metadata: Mapping[str, str] = {
         "leader_node_id": str(leader_node_id or 0),
         "leader_address": address or "",
@@ -127,7 +127,7 @@ def not_leader_error(
 
 
 def to_streamlog_error(error: Exception, view: ClusterView) -> StreamlogError:
-    """Convert an error of the replication layer to the error for a client of the metadata."""
+    """Convert a replication error from a metadata command to the StreamlogError that the caller gets."""
     match error:
         case StreamlogError():
             return error

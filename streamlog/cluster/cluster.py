@@ -1,23 +1,4 @@
-"""Composes and starts the cluster layer of one node.
-
-| module | responsibility |
-|---|---|
-| `view` | holds the nodes, topics and partitions that this node knows |
-| `local_state` | stores what the node must remember across a restart |
-| `membership_rules` | decides which cluster a node belongs to, and whether it may continue |
-| `discovery` | asks other nodes for the facts that those rules need |
-| `registration` | registers each start of the node |
-| `remembered_nodes` | supplies node addresses until the committed metadata is known |
-| `executor`, `forwarding` | run commands on the metadata leader |
-| `operations` | offers the changes that clients, operators and coordinators request |
-| `applied_metadata` | asks all nodes whether a change is in force |
-| `metadata_replica` | creates this node's metadata replica, and replaces it when it is lost |
-| `local_replicas` | creates and removes this node's replicas of partitions |
-| `committed_members` | asks leaders for the committed members of their Raft groups |
-| `drain` | empties drained nodes and balances leaders and replicas, on the metadata leader |
-| `group_members` | changes the members of the Raft groups led here to the desired ones |
-| `leadership` | elects preferred leaders, and moves leadership off a stopping node |
-| `scrub`, `repair` | find damage, and repair it from other replicas |
+"""Composes and starts the cluster layer of one node. The package's docstring introduces the parts.
 
 The composition root starts the store, then the group host, then the listener (with `services()`),
 and then calls `start()`. On a blank node, `start()` returns only when the node belongs to a
@@ -74,7 +55,10 @@ _log = logging.getLogger(__name__)
 
 
 class Cluster:
-    """The cluster layer of one node. All calls must be made on the node's event loop."""
+    """Connects one node to its cluster: joins it, follows its metadata, and manages local replicas.
+
+    All calls must be made on the node's event loop.
+    """
 
     def __init__(
         self,
@@ -204,7 +188,7 @@ class Cluster:
 
     @property
     def has_current_metadata(self) -> bool:
-        """Whether the metadata leader is alive, and this node has applied every commit it knows of."""
+        """Whether the metadata leader is alive, and this node has applied all commits known to it."""
         if self.runtime is None or not self.caught_up.is_set():
             return False
         group = self.runtime.group
@@ -212,7 +196,7 @@ class Cluster:
         return is_led and self.view.metadata_offset >= group.commit_end
 
     def services(self) -> Sequence[Service]:
-        """Return the services for other nodes. They must be listening before `start`."""
+        """Return the RPC services that other nodes call. They must be listening before `start`."""
         return [
             Service(
                 SERVICE,
@@ -230,7 +214,7 @@ class Cluster:
 
     @property
     def is_registered(self) -> bool:
-        """Whether the applied metadata contains the registration of this start of the node."""
+        """Whether this node has applied the metadata record that registers its current process."""
         return self._registration.is_applied
 
     @property
@@ -240,14 +224,14 @@ class Cluster:
 
     @property
     def lost_replicas(self) -> Sequence[Partition]:
-        """The partitions whose replica on this node is missing, or may have forgotten its votes."""
+        """The partitions whose local replica is missing, or may have lost its Raft votes to damage."""
         return self._replicas.lost_partitions
 
     async def refuse_duplicate_identity(self) -> int:
         """Raise StreamlogError(IDENTITY_IN_USE) if another live process has this node's identity.
 
-        An existing member must call this before anything else. Return the highest LSN up to which
-        other nodes know that this node's journal was durable, or 0.
+        A node that already belongs to a cluster must call this before anything else. Return the highest
+        journal sequence number (LSN) that other nodes have seen this node report as durable, or 0.
         """
         try:
             return await self._discovery.refuse_duplicate_identity()
@@ -256,11 +240,11 @@ class Cluster:
             raise
 
     async def start(self) -> None:
-        """Bootstrap a cluster, join one, or resume as a member.
+        """Form a new cluster, join an existing one, or resume as a member after a restart.
 
-        On a blank node, return once it has registered. Raises StreamlogError with CLUSTER_MISMATCH,
-        NODE_ID_TAKEN, INVALID_CONFIG (blank, alone, and not configured to bootstrap), or
-        CORRUPT_LOG (the metadata was on this disk and is gone).
+        A node with an empty data directory returns once it has registered. Raises StreamlogError with
+        CLUSTER_MISMATCH, NODE_ID_TAKEN, INVALID_CONFIG (an empty sole controller without `new.cluster`),
+        or CORRUPT_LOG (the metadata was on this disk and is gone).
         """
         await self._local_state.load()
         check_local_state(self._identity, self._local_state.state.bootstrap_record)
@@ -297,7 +281,7 @@ class Cluster:
         await self._channels.close()
 
     async def _join_cluster(self, bootstrap_record: BootstrapRecord) -> CommandResult:
-        """Register a blank node that is not an initial member, then save the bootstrap record."""
+        """Register this new node with an existing cluster, then save the cluster's bootstrap record."""
         executed = await self._registration.register(bootstrap_record.cluster_id)
         assert executed.node is not None
         await self._local_state.save(

@@ -31,7 +31,7 @@ _log = logging.getLogger(__name__)
 
 
 class CommittedMembers:
-    """Queries the committed members of Raft groups, with one call per leader."""
+    """Asks the leaders of Raft groups for each group's committed membership, with one call per leader."""
 
     def __init__(self, view: ClusterView, host: GroupHost, channels: PeerChannels) -> None:
         self._view = view
@@ -73,7 +73,10 @@ class CommittedMembers:
 
 
 async def serve_list_members(host: GroupHost, _: IncomingCall, data: bytes) -> bytes:
-    """Serve ListMembers for the groups that this node leads. Raises CallFailed."""
+    """Handle another node's ListMembers call. Raises CallFailed.
+
+    The response has the committed members of each requested Raft group that this node leads.
+    """
     response = pb.ListMembersResponse()
     for group_id in decode_request(pb.ListMembersRequest, data).group_ids[:GROUPS_PER_CALL_MAX]:
         group = host.groups.get(GroupId(group_id))

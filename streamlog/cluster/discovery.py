@@ -65,7 +65,10 @@ _log = logging.getLogger(__name__)
 
 
 class MembershipClaimQueue:
-    """Queues the membership claims of other clusters. Each distinct claim is delivered once."""
+    """Queues reports that another cluster treats this node as its own member ("membership claims").
+
+    Each distinct claim is delivered once.
+    """
 
     def __init__(self) -> None:
         self._seen_claims: set[MembershipClaim] = set()
@@ -78,12 +81,12 @@ class MembershipClaimQueue:
             self._pending_claims.put_nowait(claim)
 
     async def next_claim(self) -> MembershipClaim:
-        """Wait for the next claim and return it."""
+        """Wait until another cluster claims this node as its member, and return that claim."""
         return await self._pending_claims.get()
 
 
 class ClusterDiscovery:
-    """Finds this node's cluster at startup, and keeps checking that the node may run."""
+    """Finds this node's cluster at startup, and later checks that the node still belongs to it."""
 
     def __init__(
         self,
@@ -111,10 +114,10 @@ class ClusterDiscovery:
         """Whether this node has no data, and has asked the controllers without finding a cluster."""
 
     async def refuse_duplicate_identity(self) -> int:
-        """Wait until no other process with this identity is seen, or raise IDENTITY_IN_USE.
+        """Wait until the controllers see no other process running as this node, or raise IDENTITY_IN_USE.
 
-        Return the highest LSN up to which other nodes know that this node's journal was durable, or
-        0.
+        Return the highest journal sequence number (LSN) that they have seen this node report as durable,
+        or 0.
         """
         config = self._config
         own = (config.node_id, config.advertised)
@@ -135,11 +138,10 @@ class ClusterDiscovery:
         raise refusal
 
     async def find_cluster(self) -> BootstrapRecord:
-        """Return the bootstrap record of this node's cluster, waiting as long as necessary.
+        """Return the bootstrap record (id and initial members) of this node's cluster, without a timeout.
 
-        If the record names this node, it is already saved on disk. Otherwise a blank node must
-        still register. Raises StreamlogError with CLUSTER_MISMATCH, NODE_ID_TAKEN or
-        INVALID_CONFIG.
+        If this node is an initial member, the record is on its disk on return. Any other new node must
+        still register. Raises StreamlogError with CLUSTER_MISMATCH, NODE_ID_TAKEN or INVALID_CONFIG.
         """
         known = self._local_state.state.bootstrap_record
         if known is not None:
@@ -190,11 +192,11 @@ class ClusterDiscovery:
         return rules.new_bootstrap_record(cluster_id, self._config, self._identity, answers)
 
     async def watch_claims(self, caught_up: asyncio.Event) -> None:
-        """Log every other cluster that claims this node as a member.
+        """Log an error whenever another cluster treats this node as its own member.
 
-        Raises CLUSTER_MISMATCH if this node knows no other node of its own cluster, because
-        requests meant for the other cluster would end up here. `caught_up` is set once the view
-        shows the cluster's nodes as of this start.
+        Raises CLUSTER_MISMATCH if this node knows no other node of its own cluster, because requests
+        meant for the other cluster would end up here. That check waits for the event `caught_up`, which
+        is set once this node's metadata is up to date after startup.
         """
         while True:
             claim = await self._claims.next_claim()
@@ -216,10 +218,10 @@ class ClusterDiscovery:
                 raise refusal
 
     async def check_may_keep_running(self, caught_up: asyncio.Event) -> None:
-        """Ask other nodes once whether this node may keep running.
+        """Ask other nodes whether this node was removed, or has formed a separate cluster by mistake.
 
-        A removed node is not notified, so it must ask. Only a node without partitions can be
-        removed. Raises NODE_ID_TAKEN or CLUSTER_MISMATCH.
+        Raises NODE_ID_TAKEN or CLUSTER_MISMATCH if so. A removed node is not notified, so it must ask.
+        Only a node without partitions can be removed.
         """
         alone = caught_up.is_set() and len(self._view.nodes()) <= 1
         if alone:
@@ -239,7 +241,10 @@ class ClusterDiscovery:
             )
 
     async def _describe_controllers(self) -> Sequence[DescribeNodeAnswer]:
-        """Return the answers of the other listed controllers that respond with the expected id."""
+        """Call DescribeNode on the other configured controllers, and return the responses.
+
+        A response with another node id than the configured one is logged and left out.
+        """
         expected = {
             address: node_id
             for node_id, address in self._config.controllers
@@ -261,7 +266,7 @@ class ClusterDiscovery:
         return answers
 
     async def _describe_nodes(self, addresses: Iterable[str]) -> Sequence[DescribeNodeAnswer]:
-        """Return the answers of the nodes that respond at these addresses."""
+        """Call DescribeNode at each address, and return the responses. Failed calls are left out."""
         answers = await asyncio.gather(*(self._describe_node(address) for address in addresses))
         return [answer for answer in answers if answer is not None]
 
@@ -287,7 +292,10 @@ class ClusterDiscovery:
         )
 
     async def serve_describe_node(self, _: IncomingCall, request: bytes) -> bytes:
-        """Serve DescribeNode with this node's identity, its cluster, and what it knows of the caller."""
+        """Handle a DescribeNode call: return this node's identity and cluster.
+
+        The response also says what this node knows of the caller, such as whether it was removed.
+        """
         try:
             caller_id = NodeId(pb.DescribeNodeRequest.FromString(request).node_id)
         except DecodeError:
@@ -311,7 +319,10 @@ class ClusterDiscovery:
         return response.SerializeToString()
 
     def _warn_of_stale_controllers(self, remembered: Sequence[NodeId]) -> None:
-        """Warn if the configured controllers are stale, so that a blank disk would form a new cluster."""
+        """Warn if `new.cluster` is set and the configured controllers differ from the actual ones.
+
+        With those settings, this node would form a separate cluster after losing its disk.
+        """
         listed = [node_id for node_id, _ in self._config.controllers]
         if self._config.bootstrap and remembered and listed != list(remembered):
             _log.warning(
@@ -325,7 +336,7 @@ class ClusterDiscovery:
             )
 
     def _log_wait_reason(self, answers: Sequence[DescribeNodeAnswer]) -> None:
-        """Log what this blank node is waiting for."""
+        """Log why this new node has found no cluster yet, such as controllers that do not respond."""
         ours = format_controllers(self._config)
         for answer in rules.with_other_controller_list(self._config, answers):
             _log.warning(

@@ -1,12 +1,12 @@
 """Empties drained nodes and balances preferred leaders and replicas, on the metadata leader.
 
 Only each node's condition is stored, not a plan. Each round finds the replicas that remain on
-drained nodes and requests more moves, as long as fewer than MOVING_MAX are in progress in the
+drained nodes and requests more moves, as long as fewer than MOVING_PARTITIONS_MAX are in progress in the
 cluster. A new metadata leader therefore continues the work, and new partitions and returning nodes
 are taken into account.
 
-Replicas are balanced only if `plan_balance.replicas` is on. Changing a preferred leader copies no data,
-so preferred leaders are balanced unless `plan_balance.leaders` is off. That happens a few at a time, and
+Replicas are balanced only if `balance.replicas` is on. Changing a preferred leader copies no data,
+so preferred leaders are balanced unless `balance.leaders` is off. That happens a few at a time, and
 only while every node is alive and in service and no partition is moving, because only then is an
 imbalance permanent.
 """
@@ -42,7 +42,7 @@ _log = logging.getLogger(__name__)
 def moves_to_assignments(
     state: MetadataState, moves: Sequence[PlannedMove]
 ) -> tuple[Assignment, ...]:
-    """Convert planned moves to the assignments of a command."""
+    """Convert planned partition moves to the `Assignment` list of a `ReassignPartitions` command."""
     return tuple(
         Assignment(state.topics[move.partition.topic_id].name, move.partition.number, move.node_ids)
         for move in moves
@@ -50,7 +50,7 @@ def moves_to_assignments(
 
 
 class ClusterBalancer:
-    """Requests the moves for draining and balancing while this node leads the metadata."""
+    """Reassigns partitions to empty drained nodes and to balance load. It acts on the metadata leader."""
 
     def __init__(
         self, settings: LiveSettings, view: ClusterView, host: GroupHost, executor: CommandExecutor
@@ -64,7 +64,10 @@ class ClusterBalancer:
         """The `topics` mapping in which the last check found no preferred leader to change."""
 
     async def run_round(self) -> None:
-        """Request the moves that are due now."""
+        """Plan the next partition moves for draining or balancing, and submit them to the metadata.
+
+        Do nothing unless this node is the metadata leader.
+        """
         state = self._view.state
         if state is None or not self._executor.is_leader:
             return
@@ -74,7 +77,7 @@ class ClusterBalancer:
             await self._submit_reassignment(command)
 
     def _plan_reassignment(self, state: MetadataState) -> ReassignPartitions | None:
-        """Return the command for this round's moves, or None. Draining comes before balancing."""
+        """Return a command with the next partition moves, or None. Draining comes before balancing."""
         draining = [
             node_id
             for node_id in sorted(state.nodes)

@@ -104,7 +104,7 @@ class CommandExecutor:
         self._runtime: MetadataRuntime | None = None
 
     def attach_runtime(self, runtime: MetadataRuntime) -> None:
-        """Set the local replica of the metadata, once it exists."""
+        """Set the state machine runtime that runs commands, once this node's metadata replica exists."""
         self._runtime = runtime
 
     @property
@@ -113,10 +113,10 @@ class CommandExecutor:
         return self._runtime is not None and self._runtime.group.role is Role.LEADER
 
     async def execute(self, command: Command, timeout_ms: float) -> CommandResult:
-        """Decide and commit a command as the leader.
+        """Validate a metadata command on this node, the leader, and commit the resulting records.
 
-        Raises StreamlogError: NOT_LEADER with the leader's address, the command's refusal, or
-        METADATA_OUTCOME_UNKNOWN.
+        Raises StreamlogError: NOT_LEADER with the leader's address, the reason why the command is
+        invalid, or METADATA_OUTCOME_UNKNOWN.
         """
         runtime = self._runtime
         bootstrap_record = self._local_state.state.bootstrap_record
@@ -173,7 +173,7 @@ class CommandExecutor:
         return () if state is None else state.dead_nodes(self._group_host.live_nodes())
 
     def _lost_voters(self, members: Membership) -> tuple[NodeId, ...]:
-        """Return the controllers that have lost their voting replica and registered a replacement."""
+        """Return the controllers whose voting metadata replica was lost, and awaits its replacement."""
         return _node_ids_of(
             replica
             for replica in (*members.voters, *members.old_voters)
@@ -190,7 +190,7 @@ class CommandExecutor:
         )
 
     async def serve_execute(self, _: IncomingCall, data: bytes) -> bytes:
-        """Execute a command of another node. Raises CallFailed."""
+        """Execute a metadata command that another node has forwarded here. Raises CallFailed."""
         request = decode_request(pb.ExecuteRequest, data)
         try:
             if not self.is_leader:

@@ -70,10 +70,10 @@ class CommandForwarder:
         self._leader_hint: str | None = None
 
     async def execute(self, command: Command, timeout_ms: float) -> CommandResult:
-        """Execute a command within `timeout_ms`.
+        """Send a command to the metadata leader and return its result, retrying for up to `timeout_ms`.
 
-        Raises StreamlogError: the command's refusal, METADATA_UNAVAILABLE (certainly not executed),
-        or METADATA_OUTCOME_UNKNOWN.
+        Raises StreamlogError: the reason why the leader refused the command, METADATA_UNAVAILABLE
+        (certainly not executed), or METADATA_OUTCOME_UNKNOWN.
         """
         deadline = self._clock.monotonic_ms() + timeout_ms
         backoff_ms = BACKOFF_MIN_MS
@@ -127,15 +127,20 @@ class CommandForwarder:
             ) from error
 
     def _is_from_other_cluster(self, error: StreamlogError) -> bool:
-        """Return whether the refusal may come from a controller that now forms another cluster.
+        """Return whether the error may come from a controller that has since formed its own cluster.
 
-        Such a refusal says nothing about this node's cluster.
+        That can happen after it lost its disk. Such a CLUSTER_MISMATCH says nothing about this node's
+        cluster, so the command is retried.
         """
         mismatch = error.reason is Reason.CLUSTER_MISMATCH
         return mismatch and len(remembered_controllers(self._group_host)) > 1
 
     def _choose_address(self) -> str | None:
-        """Choose the next address: the last hint, or the known leader and the controllers in turn."""
+        """Return the address at which to try the metadata leader next, or None.
+
+        The leader that the last NOT_LEADER error named comes first. Otherwise, attempts alternate between
+        the leader known to this node and the configured controllers.
+        """
         if self._leader_hint is not None:
             hint = self._leader_hint
             self._leader_hint = None

@@ -10,8 +10,8 @@ forced recovery left out rejoins automatically, at first as a learner.
 
 Only the partitions that the metadata marks as `moving` are examined. When a group has reached its
 desired placement, its leader reports that to the metadata, which settles the move. Only then do the
-former nodes delete their replicas. At most COPIES_MAX groups per node copy to new replicas at a
-time, at the rate that `replication.multiraft.copy_rate` sets.
+former nodes delete their replicas. At most CONCURRENT_COPIES_MAX groups per node copy to new
+replicas at a time, at the rate that `replication.multiraft.copy_rate` sets.
 """
 
 from __future__ import annotations
@@ -42,7 +42,10 @@ _log = logging.getLogger(__name__)
 
 
 def desired_metadata_members(state: MetadataState) -> Membership:
-    """Return the desired members of the metadata's Raft group: controllers vote, other nodes learn."""
+    """Return the membership that the metadata's Raft group should have.
+
+    The controllers are its voters, and all other registered nodes are learners.
+    """
     initial_members = {
         replica.node_id: replica for replica in state.bootstrap_record.membership.voters
     }
@@ -86,7 +89,7 @@ async def change_metadata_members(
 
 
 class PartitionMover:
-    """Carries out the moves of the partitions that this node leads."""
+    """Changes the Raft members of reassigned partitions that this node leads, until each move is done."""
 
     def __init__(self, view: ClusterView, host: GroupHost, forwarding: CommandForwarder) -> None:
         self._view = view
@@ -106,7 +109,7 @@ class PartitionMover:
             await asyncio.sleep(ROUND_MS / 1_000)
 
     async def _run_round(self, state: MetadataState) -> None:
-        """Take one step for each moving group that this node leads."""
+        """Take one membership step for each reassigned partition led here, and report finished moves."""
         live = self._group_host.live_nodes()
         led = [
             (partition, group)
@@ -139,7 +142,10 @@ class PartitionMover:
         *,
         may_begin: bool,
     ) -> SettledGroup | None:
-        """Take one step of a partition's move. Return the report for the metadata once it is complete."""
+        """Take the next step in changing a partition's Raft members to its assigned replicas.
+
+        Return a completion report for the metadata leader if the move is finished, or else None.
+        """
         target = partition.membership()
         try:
             ends = self._recent_ends[partition.group_id]
@@ -161,7 +167,7 @@ class PartitionMover:
 
 
 def _needs_copy(partition: Partition, group: ReplicatedGroup) -> bool:
-    """Return whether a desired replica is not a voter yet, and so needs a copy of the log."""
+    """Return whether an assigned replica of the partition is not a voter yet, so must copy the log."""
     return any(not group.membership.is_voter(each.replica_id) for each in partition.replicas)
 
 

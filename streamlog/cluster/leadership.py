@@ -12,8 +12,8 @@ leadership in rounds, and no node hands leadership to it.
 Before a node stops, it hands over everything that it leads. Its clients then wait for a transfer,
 which takes milliseconds, instead of an election timeout.
 
-Invariant: leadership is handed only to a live voter that is at most LAG_MAX offsets behind, because
-the leader accepts no writes while its successor catches up.
+Invariant: leadership is handed only to a live voter that is at most LAG_OFFSETS_MAX offsets behind,
+because the leader accepts no writes while its successor catches up.
 """
 
 from __future__ import annotations
@@ -49,9 +49,9 @@ class LeadershipHandover:
         """Groups whose preferred leader was ready in the last round."""
 
     async def elect_preferred_leaders(self) -> int:
-        """Run one round of handing groups to their preferred leaders. Return how many moved.
+        """Transfer the partitions that this node leads to their preferred leaders. Return how many moved.
 
-        The preferred leader must be ready in two consecutive rounds, so a flapping node gets
+        A preferred leader must be alive and caught up in two consecutive calls, so a flapping node gets
         nothing.
         """
         ready = {
@@ -93,9 +93,9 @@ class LeadershipHandover:
         return node is None or node.condition is NodeCondition.ACTIVE
 
     async def hand_over_all(self, timeout_ms: int) -> int:
-        """Hand over every group that this node leads, and return how many it still leads.
+        """Try to transfer all of this node's Raft leaderships. Return how many groups it still leads.
 
-        The metadata goes last, because clients ask for the new leaders while the other groups move.
+        The metadata's group goes last, because clients ask for the new leaders while the others move.
         """
         groups = sorted(
             self._led_groups(), key=lambda group_id: (group_id == METADATA_GROUP, group_id)
@@ -116,7 +116,7 @@ class LeadershipHandover:
         return len(led)
 
     async def hand_over(self, group_id: GroupId) -> bool:
-        """Transfer one Raft group's leadership to another node. Return whether this node lost it."""
+        """Transfer a Raft group's leadership from this node to another. Return whether that succeeded."""
         group = self._group_host.groups.get(group_id)
         if group is None or not group.is_established_leader:
             return False
@@ -130,7 +130,10 @@ class LeadershipHandover:
         }
 
     def _ready_preferred_leader(self, group: ReplicatedGroup) -> NodeId | None:
-        """Return the preferred leader if it is another node and is ready, or else None."""
+        """Return the partition's preferred leader if that is another node that can take over now.
+
+        Otherwise return None. The node must be alive, in service and nearly caught up.
+        """
         creation = group.creation
         placed = self._view.partition(creation.topic_id, creation.partition)
         if placed is None or placed.group_id != creation.group_id:
@@ -140,7 +143,10 @@ class LeadershipHandover:
         return preferred if is_ready else None
 
     def _eligible_successors(self, group: ReplicatedGroup) -> list[NodeId]:
-        """Return the nodes that could lead, most caught up first. Ties rotate by group id."""
+        """Return the other nodes that could take over as the group's leader, most caught up first.
+
+        The order of equally good nodes depends on the group id, which spreads the leaderships.
+        """
         live = self._group_host.live_nodes()
         progress = group.replica_progress()
         end = group.log.end.end

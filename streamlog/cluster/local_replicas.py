@@ -19,7 +19,7 @@ out earlier precedes that record in the metadata log.
 6. If a replica is placed on a node that still has an older replica of the same partition, it is
 created after the older one is gone. `LocalState.waiting` records that it is not lost meanwhile.
 
-Creations run CREATIONS_CONCURRENT at a time, so that they share journal flushes. `created_through`
+Creations run CONCURRENT_CREATIONS_MAX at a time, so that they share journal flushes. `created_through`
 is saved per round, after its creations and also before its removals. Otherwise a crash after a
 removal could leave a state in which the removed replica is still expected here.
 """
@@ -72,7 +72,7 @@ _log = logging.getLogger(__name__)
 
 
 class LocalReplicas:
-    """Keeps this node's replicas in line with the applied metadata.
+    """Creates and removes this node's partition replicas to match the placement in the metadata.
 
     Implements replication.runtime.applied.AppliedListener.
     """
@@ -85,8 +85,9 @@ class LocalReplicas:
         members_of: Callable[[Sequence[GroupId]], Awaitable[MembersByGroup]],
         is_registered: Callable[[], bool],
     ) -> None:
-        """`members_of` asks group leaders for their members (see CommittedMembers.of).
-        `is_registered` returns whether the applied metadata contains this start's registration.
+        """Take two callbacks. `members_of` asks the leaders of Raft groups for the committed members.
+
+        `is_registered` returns whether this node has applied the registration of its current process.
         """
         self._identity = identity
         self._group_host = host
@@ -113,9 +114,9 @@ class LocalReplicas:
 
     @property
     def lost_partitions(self) -> Sequence[Partition]:
-        """Partitions whose replica here is missing or may have forgotten its votes.
+        """The partitions whose local replica is missing, or may have lost its Raft votes to damage.
 
-        These replicas do not participate in their groups.
+        These replicas do not participate in their Raft groups.
         """
         return tuple(
             partition
@@ -127,7 +128,7 @@ class LocalReplicas:
 
     @property
     def replicas_to_replace(self) -> Sequence[tuple[Partition, ReplicaId]]:
-        """The lost partitions that have no replacement here yet, each with the lost replica's id."""
+        """The lost local replicas that have no replacement assigned yet, as (partition, replica id)."""
         found: list[tuple[Partition, ReplicaId]] = []
         for partition in self.lost_partitions:
             wanted = self._desired_local_replica(partition)
@@ -140,7 +141,7 @@ class LocalReplicas:
         return found
 
     async def request_replacements(self, forwarding: CommandForwarder) -> None:
-        """Ask the metadata to place new replicas that replace the lost ones."""
+        """Ask the metadata leader to assign this node a new replica for each one that it has lost."""
         for partition, replica_id in self.replicas_to_replace:
             command = RenewReplica(partition.topic_id, partition.number, replica_id)
             try:
@@ -157,7 +158,7 @@ class LocalReplicas:
         self._change_listeners.append(listener)
 
     def on_removed(self, listener: Callable[[GroupId], None]) -> None:
-        """Call `listener` with the Raft group of each replica that this node has tried to remove."""
+        """Register `listener` to get the Raft group id after each attempt to remove a local replica."""
         self._removal_listeners.append(listener)
 
     def on_records_applied(
@@ -204,7 +205,10 @@ class LocalReplicas:
                 self._wake.set()
 
     async def _reconcile(self, state: MetadataState, end: Position) -> bool:
-        """Reconcile the changed topics with `state`. Return False if work remains."""
+        """Create and remove local replicas of the changed topics, to match the metadata `state`.
+
+        Return False if something failed or must wait, so that the caller has to try again.
+        """
         touched = self._changed_topic_ids
         everything = self._must_check_all_topics
         self._changed_topic_ids = {}
@@ -265,9 +269,10 @@ class LocalReplicas:
         creations: list[Partition],
         removals: list[tuple[int, GroupId]],
     ) -> bool:
-        """Schedule the replacement of each lost replica whose group has added its successor.
+        """Schedule the removal of lost replicas and the creation of their replacements.
 
-        This extends `creations` and `removals`. Return True if some replacements must still wait.
+        This extends `removals` and `creations`, but only for partitions whose Raft group has committed
+        the replacement as a member. Return True if some replacements must still wait for that.
         """
         if not replacements:
             return False
@@ -288,7 +293,10 @@ class LocalReplicas:
         return waiting
 
     async def _save_progress(self, end: Position, due: Sequence[Partition]) -> None:
-        """Save that the metadata below `end` is carried out, except for deferred creations and `due`."""
+        """Record on disk that the replica changes below metadata offset `end` have been carried out.
+
+        The deferred creations and the partitions in `due` are recorded as not yet created.
+        """
         waiting = dict(self._deferred_creations)
         for partition in due:
             newest = self._newest_local_replica(partition)
@@ -307,7 +315,7 @@ class LocalReplicas:
     def _plan_changes(
         self, state: MetadataState, touched: dict[int, None]
     ) -> tuple[list[Partition], list[tuple[int, GroupId]], list[Partition]]:
-        """Return the creations, removals and replacements of lost replicas for these topics."""
+        """Return which local replicas of the `touched` topics to create, remove, or replace as lost."""
         creations: list[Partition] = []
         removals: list[tuple[int, GroupId]] = []
         replacements: list[Partition] = []
@@ -370,7 +378,7 @@ class LocalReplicas:
     async def _run_actions(
         self, actions: Sequence[Callable[[], Awaitable[None]]]
     ) -> list[Exception]:
-        """Run the actions with bounded concurrency, and return their errors."""
+        """Run replica creations or removals with bounded concurrency, and return their errors."""
 
         async def failure_of(action: Callable[[], Awaitable[None]]) -> Exception | None:
             try:
@@ -386,14 +394,14 @@ class LocalReplicas:
         return [failure for failure in failures if failure is not None]
 
     def _desired_local_replica(self, partition: Partition) -> Replica | None:
-        """Return the partition's desired replica in this data directory, if there is one."""
+        """Return the replica that the partition's assignment places in this data directory, or None."""
         replica = partition.replica_on(self._identity.node_id)
         if replica is None or replica.directory_id != self._identity.directory_id:
             return None
         return replica
 
     def _newest_local_replica(self, partition: Partition) -> Replica | None:
-        """Return the newest replica placed in this data directory, whether desired or leaving."""
+        """Return the partition's newest replica in this data directory, even if it is moving away."""
         here = [
             each
             for each in (*partition.replicas, *partition.leaving)
@@ -403,10 +411,10 @@ class LocalReplicas:
         return max(here, key=lambda each: each.replica_id, default=None)
 
     def _is_obsolete(self, state: MetadataState, topic: Topic | None, group_id: GroupId) -> bool:
-        """Return whether a committed record shows that the local replica is no longer needed.
+        """Return whether the metadata proves that the local replica was deleted, moved away or replaced.
 
-        Absence from the metadata is not enough, because a replica can exist before its record is
-        replayed.
+        Absence from the metadata is not enough, because a replica can exist before the record that
+        created it is replayed.
         """
         if topic is None:
             return group_id < state.next_group_id
@@ -419,7 +427,10 @@ class LocalReplicas:
         )
 
     def _is_still_lost(self, state: MetadataState, lost: Partition) -> bool:
-        """Return whether the lost replica is still here, or is still the desired one here."""
+        """Return whether a partition that was reported as lost still lacks a usable replica on this node.
+
+        Return False once the lost replica is gone from both the disk and the partition's assignment.
+        """
         if lost.group_id in self._group_host.groups:
             return (
                 lost.group_id in self._forgotten_replicas
@@ -434,7 +445,7 @@ class LocalReplicas:
 
     @staticmethod
     def _is_needed(partition: Partition, hosted: ReplicatedGroup) -> bool:
-        """Return whether the local replica is desired, or is leaving and may still be needed."""
+        """Return whether the metadata still lists the local replica, as assigned or as moving away."""
         own = _local_replica_id(hosted)
         return any(each.replica_id == own for each in (*partition.replicas, *partition.leaving))
 

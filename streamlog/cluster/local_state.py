@@ -61,7 +61,7 @@ class LocalState:
 
 
 class LocalStateFile:
-    """Loads and saves `cluster.state`."""
+    """Loads and saves the file `cluster.state`, which names this node's cluster and created replicas."""
 
     def __init__(self, disk: Disk) -> None:
         self._disk = disk
@@ -70,14 +70,14 @@ class LocalStateFile:
 
     @property
     def state(self) -> LocalState:
-        """The state as it is on the disk."""
+        """The content of `cluster.state` as it was last loaded or saved."""
         return self._state
 
     async def load(self) -> None:
-        """Read the file. A missing file means a blank directory.
+        """Read `cluster.state`. If it is missing, the node has not joined a cluster yet.
 
-        Raises StorageFailed if it is damaged or has a newer version, because the node then no
-        longer knows which replicas must exist. Also raises OSError.
+        Raises StorageFailed if the file is damaged or has a newer format, because the node then no longer
+        knows which replicas must exist. Also raises OSError.
         """
         try:
             sealed = await read_sealed(self._disk, PATH, _MAGIC, FORMAT_VERSION)
@@ -100,7 +100,7 @@ class LocalStateFile:
         )
 
     async def save(self, **changes: Any) -> None:
-        """Change fields of LocalState, which are durable on return. Raises OSError."""
+        """Change the given fields of `LocalState`, and write the file durably. Raises OSError."""
         async with self._lock:
             before = self._state
             after = replace(self._state, **changes)

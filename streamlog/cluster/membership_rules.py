@@ -40,7 +40,7 @@ be stale, and an initial member that lost its disk may have formed a cluster of 
 not keep the other members from starting, so the answers are also compared with the controllers in
 the node's own log.
 
-Functions named `check_…` raise the refusal, and those named `…_refusal` return it.
+Functions named `check_…` raise the error. The other rules that refuse a node return it.
 """
 
 from __future__ import annotations
@@ -99,12 +99,12 @@ class DescribeNodeAnswer:
 
     @property
     def cluster_id(self) -> int:
-        """The responding node's cluster id, or 0 while its directory is blank."""
+        """The responding node's cluster id, or 0 if that node has not joined a cluster yet."""
         return 0 if self.bootstrap_record is None else self.bootstrap_record.cluster_id
 
 
 def format_controllers(config: NodeConfig) -> str:
-    """Format the configured controllers in the form in which nodes compare them."""
+    """Return the `controllers` setting as text, which nodes exchange to detect differing lists."""
     return NODE_SETTINGS["controllers"].format(config.controllers)
 
 
@@ -112,10 +112,10 @@ def format_controllers(config: NodeConfig) -> str:
 
 
 def check_local_state(identity: DirectoryIdentity, recorded: BootstrapRecord | None) -> None:
-    """Raise StorageFailed if a member's `cluster.state` is missing or belongs to another cluster.
+    """Raise StorageFailed if the node has joined a cluster, but `cluster.state` is missing or foreign.
 
-    The file says which replicas were created here. Without it, missing replicas would be recreated
-    blank.
+    A foreign file belongs to another cluster. The file says which replicas were created on this node.
+    Without it, lost replicas would be recreated empty.
     """
     cluster_id = identity.cluster_id
     if cluster_id == 0 or (recorded is not None and recorded.cluster_id == cluster_id):
@@ -129,16 +129,19 @@ def check_local_state(identity: DirectoryIdentity, recorded: BootstrapRecord | N
 
 
 def is_about_this_node(identity: DirectoryIdentity, answer: DescribeNodeAnswer) -> bool:
-    """Return whether the answer is about this node, not a node of another cluster with the same id."""
+    """Return whether a DescribeNode response may describe this node.
+
+    It does not if the responder is in another cluster, where the same node id means another node.
+    """
     return 0 in {identity.cluster_id, answer.cluster_id} or identity.cluster_id == answer.cluster_id
 
 
 def duplicate_identity_refusal(
     identity: DirectoryIdentity, boot_id: int, answers: Sequence[DescribeNodeAnswer]
 ) -> StreamlogError | None:
-    """Return IDENTITY_IN_USE if another process has this identity, because both would vote.
+    """Return an IDENTITY_IN_USE error if the responses show another process running as this node.
 
-    `boot_id` is this process's.
+    Otherwise return None. Both processes would vote in Raft. `boot_id` identifies this process.
     """
 
     def has_duplicate(answer: DescribeNodeAnswer) -> bool:
@@ -165,9 +168,10 @@ def check_listed_controllers(
     remembered: Sequence[NodeId],
     answers: Sequence[DescribeNodeAnswer],
 ) -> None:
-    """Raise CLUSTER_MISMATCH if too many configured controllers belong to another cluster.
+    """Raise CLUSTER_MISMATCH if more configured controllers are in another cluster than in this node's.
 
-    `remembered` holds the controllers that this node's own metadata log names.
+    They must also be more than half as many as the `remembered` controllers, which this node's own
+    metadata log names.
     """
     records = [answer.bootstrap_record for answer in answers if answer.bootstrap_record is not None]
     others = [record for record in records if record != own]
@@ -185,10 +189,10 @@ def check_listed_controllers(
 
 
 def check_blank_node_config(config: NodeConfig) -> None:
-    """Raise INVALID_CONFIG if a blank node's configuration could form a cluster by accident.
+    """Raise INVALID_CONFIG if a node with an empty data directory could form a cluster by accident.
 
-    This catches a sole controller without `new.cluster`, and a list that was meant for another
-    node.
+    This catches a sole controller without `new.cluster`, and a `controllers` setting that has this node's
+    id at another address.
     """
     if len(config.controllers) == 1 and config.is_controller and not config.bootstrap:
         raise StreamlogError(
@@ -208,9 +212,9 @@ def check_blank_node_config(config: NodeConfig) -> None:
 
 
 def agreed_bootstrap_record(answers: Sequence[DescribeNodeAnswer]) -> BootstrapRecord | None:
-    """Return the controllers' bootstrap record, or None if all are blank.
+    """Return the bootstrap record that the controllers report, or None if none has joined a cluster.
 
-    Raises CLUSTER_MISMATCH if their records differ.
+    Raises CLUSTER_MISMATCH if they report different records.
     """
     first: tuple[NodeId, BootstrapRecord] | None = None
     for answer in answers:
@@ -230,9 +234,9 @@ def agreed_bootstrap_record(answers: Sequence[DescribeNodeAnswer]) -> BootstrapR
 
 
 def own_initial_voter(record: BootstrapRecord, identity: DirectoryIdentity) -> Replica | None:
-    """Return this node's metadata replica if it is an initial member, or else None.
+    """Return this node's metadata replica in the bootstrap record, or None if the node joins later.
 
-    Raises NODE_ID_TAKEN if the initial member with this node id has another directory.
+    Raises NODE_ID_TAKEN if the record has this node's id with another data directory.
     """
     own = next((r for r in record.membership.voters if r.node_id == identity.node_id), None)
     if own is not None and own.directory_id != identity.directory_id:
@@ -258,7 +262,8 @@ def with_other_controller_list(
 def may_bootstrap(config: NodeConfig, answers: Sequence[DescribeNodeAnswer]) -> bool:
     """Return whether this node may form a new cluster.
 
-    `answers` come from the other controllers, which must all be blank.
+    It must be the first configured controller and have `new.cluster` set. `answers` are the DescribeNode
+    responses of the other controllers, none of which may belong to a cluster yet.
     """
     is_first = config.bootstrap and config.node_id == config.controllers[0][0]
     all_answer = len(answers) == len(config.controllers) - 1
@@ -329,7 +334,10 @@ def check_no_other_process(node_id: NodeId, boot_id: int, live_boot_id: int) -> 
 def superseded_start_refusal(
     identity: DirectoryIdentity, boot_id: int, registered: Node | None
 ) -> StreamlogError | None:
-    """Return IDENTITY_IN_USE if another start of this data directory has registered, or else None."""
+    """Return an IDENTITY_IN_USE error if the metadata has another process registered as this node.
+
+    Otherwise return None. That process runs on the same data directory, or on a copy of it.
+    """
     if registered is None or registered.boot_id == boot_id:
         return None
     return StreamlogError(
@@ -342,7 +350,7 @@ def superseded_start_refusal(
 
 
 def check_not_removed(node_id: NodeId, answer: DescribeNodeAnswer) -> None:
-    """Raise NODE_ID_TAKEN if the answering node's cluster has removed this id."""
+    """Raise NODE_ID_TAKEN if a DescribeNode response says that this node was removed from the cluster."""
     if answer.asker_removed:
         raise StreamlogError(
             Reason.NODE_ID_TAKEN,
@@ -380,7 +388,10 @@ def check_may_keep_running(
 
 
 def claim_refusal(claim: MembershipClaim, node_id: NodeId, cluster_id: int) -> StreamlogError:
-    """Return the error for a membership claim. `cluster_id` is this node's, or 0 if it is blank."""
+    """Return the error that says that another cluster treats this node as its own member.
+
+    `cluster_id` is this node's cluster, or 0 if its data directory is empty.
+    """
     member = (
         f"node {node_id} is a member of cluster {claim.cluster_id:032x}, according to node"
         f" {claim.node_id} of that cluster"

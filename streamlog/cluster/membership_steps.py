@@ -38,39 +38,42 @@ _log = logging.getLogger(__name__)
 
 
 class RecentLogEnds:
-    """The end offsets of a leader's log in its last ROUNDS_REMEMBERED rounds."""
+    """A leader's log end offsets over about the last second, to tell if a new replica has caught up."""
 
     def __init__(self) -> None:
         self._ends: deque[Position] = deque(maxlen=LAG_ROUNDS_MAX)
 
     def record_end(self, end: Position) -> Position:
-        """Record this round's end. Return the oldest one, which a new replica must reach to vote."""
+        """Remember the log's current end offset, and return the oldest remembered one.
+
+        A new replica must reach the returned offset before it may become a voter.
+        """
         self._ends.append(end)
         return self._ends[0]
 
 
 @dataclass(frozen=True, slots=True)
 class ChangeMembers:
-    """The step that changes the membership to `to`."""
+    """A reconfiguration step: change the Raft group's members to `membership`."""
 
     membership: Membership
 
 
 @dataclass(frozen=True, slots=True)
 class HandOverLeadership:
-    """The step that transfers leadership to one of the replicas in `to`."""
+    """A reconfiguration step: transfer the Raft group's leadership to one of the `successors`."""
 
     successors: tuple[Replica, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class WaitForReplicas:
-    """The step that waits for replicas to catch up, or for a change to finish."""
+    """A reconfiguration step: wait for replicas to catch up, or for a membership change to finish."""
 
 
 @dataclass(frozen=True, slots=True)
 class MembersReached:
-    """No step is needed, because the group has its desired members."""
+    """The final reconfiguration step: the Raft group already has its desired members."""
 
 
 MembershipStep = ChangeMembers | HandOverLeadership | WaitForReplicas | MembersReached
@@ -79,11 +82,11 @@ MembershipStep = ChangeMembers | HandOverLeadership | WaitForReplicas | MembersR
 def next_membership_step(
     present: Membership, target: Membership, own: ReplicaId, ready: Callable[[Replica], bool]
 ) -> MembershipStep:
-    """Choose the next step towards `target`.
+    """Choose the next safe step in changing a Raft group's members from `present` to `target`.
 
     Args:
         present: the membership in force.
-        target: the desired membership, which must not be joint.
+        target: the desired membership, which must not be a joint configuration.
         own: this node's replica, which is the leader.
         ready: returns whether a replica is alive and nearly caught up.
     """
@@ -124,10 +127,10 @@ async def take_membership_step(
     *,
     may_begin: bool = True,
 ) -> bool:
-    """Take the next step towards `target`. Return True once it is reached and committed.
+    """Take one step in changing a Raft group's members to `target`. Return True once that is committed.
 
-    A leader must pass the same `ends` in each round. `may_begin` allows adding replicas, which then
-    copy the log. Raises ReplicationError if the step was not taken, and the caller should retry.
+    Pass the same `ends` in each call for the group. Without `may_begin`, no replicas are added, so no
+    copying of the log begins. Raises ReplicationError if the step failed, and the caller should retry.
     """
     if not group.is_established_leader:
         return False
@@ -166,7 +169,7 @@ async def take_membership_step(
 
 
 async def transfer_leadership(group: ReplicatedGroup, targets: Sequence[NodeId]) -> bool:
-    """Try each target in turn, and return whether this node no longer leads the group."""
+    """Offer a Raft group's leadership to each target in turn. Return whether this node gave it up."""
     for target in targets:
         if not group.is_established_leader:
             return True

@@ -54,7 +54,7 @@ class MetadataReplica:
         registration: Callable[[int], RegisterNode],
         problems: NodeProblems,
     ) -> None:
-        """`registration` builds the command that registers this node, given a cluster id."""
+        """Take `registration`, which builds this node's RegisterNode command for a cluster id."""
         self._identity = identity
         self._local_state = local
         self._group_host = host
@@ -107,10 +107,10 @@ class MetadataReplica:
     async def _resolve_loss(
         self, group: ReplicatedGroup | None, bootstrap_record: BootstrapRecord
     ) -> ReplicatedGroup | None:
-        """Wait, without a timeout, until the lost replica is recovered or has a replacement.
+        """Wait, without a timeout, until this node's lost metadata replica is recovered or replaced.
 
-        `group` is the lost replica, or None if it is unknown whether one existed. Return it if it
-        is no longer lost. Return None if it was removed, and the caller must then create the
+        `group` is the lost replica, or None if it is unknown whether one existed. Return `group` if a
+        forced recovery has made it usable. Return None if it was removed. The caller must then create the
         replica that `LocalState.metadata_replica_id` names.
 
         Raises StreamlogError if the node must stop, or OSError.

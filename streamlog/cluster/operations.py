@@ -246,7 +246,7 @@ class MetadataOperations:
     async def set_controllers(
         self, node_ids: Sequence[NodeId], *, validate_only: bool = False
     ) -> None:
-        """Make these nodes the desired voters of the metadata.
+        """Choose these nodes as the controllers, which are the voters of the metadata's Raft group.
 
         Raises StreamlogError: UNKNOWN_NODE, MAJORITY_AT_RISK, INVALID_REQUEST, METADATA_*.
         """
@@ -265,7 +265,7 @@ class MetadataOperations:
     async def move_partitions(
         self, wanted: Sequence[Assignment], *, force: bool = False, validate_only: bool = False
     ) -> None:
-        """Set the desired placement of these partitions, either all of them or none.
+        """Assign partitions to new nodes. Either all assignments are accepted, or none is.
 
         Raises StreamlogError: UNKNOWN_*, MAJORITY_AT_RISK, INVALID_REQUEST, METADATA_*.
         """
@@ -290,7 +290,10 @@ class MetadataOperations:
         )
 
     async def plan_balance(self, count: int, worker: ComputeWorker) -> tuple[Assignment, ...]:
-        """Plan at most `count` moves that improve the balance, based on this node's view."""
+        """Propose at most `count` partition moves that even out the nodes' load, without making them.
+
+        The plan is based on the metadata that this node has applied.
+        """
         state = self._view.state
         if state is None:
             return ()
@@ -302,10 +305,11 @@ class MetadataOperations:
     # Access.
 
     async def alter_access(self, command: AlterAccess) -> tuple[AccessChanged, Position]:
-        """Change access entries. Return the change and the metadata offset from which it holds.
+        """Change users, API keys, roles, ACLs or quotas.
 
-        Raises StreamlogError: UNKNOWN_ACCESS_ENTRY, USER_EXISTS, UNSUPPORTED_VERSION,
-        INVALID_REQUEST, METADATA_*.
+        Return what changed, and the metadata offset that a node must apply to enforce the change. Raises
+        StreamlogError: UNKNOWN_ACCESS_ENTRY, USER_EXISTS, UNSUPPORTED_VERSION, INVALID_REQUEST,
+        METADATA_*.
         """
         if command.merge_credentials:
             self._require_kafka_cluster_version("changing single credentials")
@@ -321,10 +325,10 @@ class MetadataOperations:
         return executed.access_changed, executed.metadata_offset
 
     def _require_kafka_cluster_version(self, what: str) -> None:
-        """Raise UNSUPPORTED_VERSION unless the cluster has the version that added Kafka's features.
+        """Raise UNSUPPORTED_VERSION if the cluster version is older than support for Kafka's protocol.
 
-        `what` names the feature. The check is made here, because a metadata leader of an older release
-        would ignore the field.
+        `what` names the requested feature. This node must check, because a metadata leader of an older
+        release would silently ignore the command's new field.
         """
         if self._view.state is None or self._view.state.cluster_version < VERSION_WITH_KAFKA:
             raise StreamlogError(
@@ -348,7 +352,7 @@ class MetadataOperations:
     async def _execute_and_wait(
         self, command: Command, timeout_ms: float | None = None
     ) -> CommandResult:
-        """Execute a command on the metadata leader, and wait until this node's view shows it."""
+        """Execute a command on the metadata leader, and wait until this node has applied the change."""
         if self._view.cluster_id == 0:
             raise StreamlogError(
                 Reason.METADATA_UNAVAILABLE, "this node has not joined its cluster yet"
@@ -373,10 +377,10 @@ class MetadataOperations:
         return self._view.state
 
     async def wait_until_applied(self, offset: Position) -> None:
-        """Wait for this node's view to reach `offset`, so that callers see their own changes.
+        """Wait until this node has applied the metadata up to `offset`, so callers see their own changes.
 
-        The change is committed however long this takes, so the wait is bounded and a timeout is
-        only logged.
+        The change is committed however long this takes, so the wait is bounded and a timeout is only
+        logged.
         """
         try:
             async with asyncio.timeout(VIEW_WAIT_MS / 1_000):

@@ -19,7 +19,7 @@ _LOG = logging.getLogger(__name__)
 
 
 class Problem(StrEnum):
-    """The kinds of problem. Their names are stable, because alerts match them."""
+    """The kinds of health problem that a node reports. The names are stable, as alerts use them."""
 
     CONTROLLERS_UNREACHABLE = "controllers_unreachable"
     PEER_PORT_UNREACHABLE = "peer_port_unreachable"
@@ -45,7 +45,7 @@ class NodeProblems:
 
     @property
     def current(self) -> Mapping[str, str]:
-        """The current problems by name, oldest first, each with its meaning and what to do."""
+        """The node's current problems, oldest first: each name with an explanation and advice."""
         return self._current
 
     def report(self, problem: Problem, detail: str) -> None:
@@ -61,7 +61,7 @@ class NodeProblems:
 
 
 def report_clock_problems(problems: NodeProblems, clock: ClusterClock) -> None:
-    """Record or clear the clock problems, after the nodes' clocks were compared."""
+    """Report or clear the node's problems about a wrong clock, after the nodes' clocks were compared."""
     if clock.state is ClockState.WRONG:
         problems.report(Problem.CLOCK_WRONG, _describe_wrong_clock(clock))
     else:

@@ -52,7 +52,7 @@ _log = logging.getLogger(__name__)
 
 
 class NodeRegistrar:
-    """Registers one start of a node and watches that registration."""
+    """Registers this node's process with the metadata leader, and detects if another replaces it."""
 
     def __init__(
         self,
@@ -81,13 +81,13 @@ class NodeRegistrar:
         self._first_new_group_id: int | None = None
 
     def is_created_since_start(self, partition: Partition) -> bool:
-        """Return whether the partition was created after this start of the node had caught up."""
+        """Return whether the partition was created after this process caught up with the metadata."""
         first = self._first_new_group_id
         return first is not None and partition.group_id >= first
 
     @property
     def is_applied(self) -> bool:
-        """Whether the applied metadata contains the registration of this start of the node."""
+        """Whether this node has applied the metadata record that registers its current process."""
         return self._registered_node is not None and self._registered_node.boot_id == self._boot_id
 
     @property
@@ -96,7 +96,10 @@ class NodeRegistrar:
 
     @property
     def _is_incomplete(self) -> bool:
-        """Whether the registration lacks something that the cluster version now allows."""
+        """Whether the node must register again, to add its host name or its listeners.
+
+        Those are stored only after the cluster version has been raised far enough.
+        """
         state = self._view.state
         node = self._registered_node
         if state is None or node is None:
@@ -114,7 +117,7 @@ class NodeRegistrar:
         return self._view.node(self._identity.node_id)
 
     def build_command(self, cluster_id: int) -> RegisterNode:
-        """Build the command that registers this node now."""
+        """Build a RegisterNode command with this node's current address, identity and settings."""
         return RegisterNode(
             cluster_id,
             self._identity.node_id,
@@ -129,7 +132,10 @@ class NodeRegistrar:
         )
 
     async def register(self, cluster_id: int) -> CommandResult:
-        """Register, retrying without a timeout. Raises StreamlogError if the node is refused."""
+        """Register this node with the metadata leader, retrying without a timeout.
+
+        Raises StreamlogError if the leader refuses the node permanently.
+        """
         duplicates = 0
         since_ms = self._clock.monotonic_ms()
         while True:
@@ -149,10 +155,10 @@ class NodeRegistrar:
             await asyncio.sleep(RETRY_PAUSE_MS / 1_000)
 
     async def keep_registered(self, cluster_id: int, registered: CommandResult | None) -> None:
-        """Register this start of the node, and watch for a later start that supersedes it.
+        """Register this process, then watch for a later process that registers as the same node.
 
         `registered` is the result of a registration that was already made, if there is one. Raises
-        StreamlogError if the node must stop.
+        StreamlogError if this process must stop.
         """
         while True:
             executed = registered or await self.register(cluster_id)

@@ -62,16 +62,16 @@ _LOG = logging.getLogger(__name__)
 
 
 class NoIntactCopy(Exception):
-    """No reachable replica has an intact copy of the range."""
+    """A damaged range of a log cannot be repaired, because no reachable replica has an intact copy."""
 
     def __init__(self, failures: Sequence[str], *, deleted: bool) -> None:
-        """`deleted` means that some replica once had the range and has deleted it."""
+        """Take each replica's error text, and whether some replica has `deleted` the log range."""
         super().__init__("; ".join(failures) or "no other node holds a replica")
         self.deleted = deleted
 
 
 class Repairer:
-    """Watches a node's damage reports and repairs the reported ranges."""
+    """Repairs the damaged ranges of this node's logs by fetching intact copies from other replicas."""
 
     def __init__(
         self,
@@ -82,7 +82,7 @@ class Repairer:
         damage: DamageReports,
         hand_over: Callable[[GroupId], Awaitable[bool]],
     ) -> None:
-        """`hand_over` transfers the leadership of a Raft group to another replica, if possible."""
+        """Take `hand_over`, which tries to transfer a Raft group's leadership to another node."""
         self._hand_over = hand_over
         self._node_id = node_id
         self._view = view
@@ -94,7 +94,7 @@ class Repairer:
         damage.add_listener(self._wake.set)
 
     async def run(self) -> None:
-        """Repair what is reported, until cancelled."""
+        """Repair each damaged log range that the storage reports, retrying failures, until cancelled."""
         pause_ms = RETRY_PAUSE_MS
         while True:
             if not self._damage_reports.unrepaired:
@@ -112,7 +112,10 @@ class Repairer:
                 pause_ms = min(2 * pause_ms, RETRY_PAUSE_MS_MAX)
 
     async def _handle_damage(self, damaged: DamagedLogRange, *, waited: bool) -> bool:
-        """Try to repair the range. Return whether a snapshot install is requested or in progress."""
+        """Try to repair a damaged log range from other replicas, or else by installing a snapshot.
+
+        Return whether a snapshot install is requested or in progress.
+        """
         group = self._group_host.groups.get(damaged.group_id)
         if group is None or group.log.needs_install:
             # Removed, or a snapshot install is on its way.
@@ -171,11 +174,11 @@ class Repairer:
         group.request_install()
 
     def _repair_sources(self, group: ReplicatedGroup) -> Sequence[tuple[str, FetchCopy]]:
-        """Return the nodes to fetch from: the leader, then live replicas, then the others.
+        """Return a label and a fetch function for each other replica: the leader, live ones, the rest.
 
-        If there are none, return a source that always fails. The repair attempt then still finds
-        out whether the range was deleted, and it seals a damaged active segment so that it can be
-        deleted.
+        If there is no other replica, return one fetch function that always fails. The repair is then
+        still attempted, which finds out whether the range was deleted, and seals a damaged active segment
+        so that the segment can be deleted.
         """
         live = self._group_host.live_nodes()
         nodes = dict.fromkeys(r.node_id for r in group.membership.replicas())
@@ -222,7 +225,10 @@ def _is_range_deleted_error(error: Exception) -> bool:
 
 
 async def serve_read_log(host: GroupHost, _: IncomingCall, data: bytes) -> bytes:
-    """Serve ReadLog with committed frames of a local replica. Raises CallFailed."""
+    """Handle a ReadLog call, with which another node fetches committed batches to repair its log.
+
+    Raises CallFailed.
+    """
     request = decode_request(pb.ReadLogRequest, data)
     try:
         return pb.ReadLogResponse(

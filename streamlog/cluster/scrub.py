@@ -29,7 +29,7 @@ _LOG = logging.getLogger(__name__)
 
 
 class Scrubber:
-    """Reads all logs of a node in rounds, at a limited rate."""
+    """Periodically reads all logs on this node, at a limited rate, to detect corrupt data early."""
 
     def __init__(
         self,
@@ -39,7 +39,10 @@ class Scrubber:
         damage: DamageReports,
         bytes_per_second: Callable[[], int],
     ) -> None:
-        """`bytes_per_second` is called after every read, and must return at least 1."""
+        """Take `bytes_per_second`, a function that returns the current read rate limit, at least 1.
+
+        It is called after every read.
+        """
         self._group_host = host
         self._clock = clock
         self._random = random
@@ -53,9 +56,9 @@ class Scrubber:
         """The number of bytes read since the start."""
 
     async def run_round(self) -> None:
-        """Read the committed part of every log once. A reported damaged range counts as read.
+        """Read the committed part of every log once, skipping ranges that are reported as damaged.
 
-        The order is random, so that interrupted rounds do not always skip the same logs.
+        The logs are read in random order, so that interrupted rounds do not always miss the same ones.
         """
         complete = True
         for group in sorted(self._group_host.groups.values(), key=lambda _: self._random.random()):
@@ -124,7 +127,7 @@ class Scrubber:
                 await self._throttle(len(frames), began_ms)
 
     async def _throttle(self, size_bytes: int, began_ms: float) -> None:
-        """Count a read that began at `began_ms`, and sleep long enough to keep to the rate."""
+        """Add a finished read to `scrubbed_bytes`, and sleep as needed to respect the rate limit."""
         self.scrubbed_bytes += size_bytes
         spent_ms = self._clock.monotonic_ms() - began_ms
         due_ms = 1_000 * size_bytes / self._bytes_per_second()

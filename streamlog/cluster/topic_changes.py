@@ -15,9 +15,9 @@ CHANGES_MAX: Final = 1_024
 
 
 class TopicChanges:
-    """The latest changes of topics on one node.
+    """A bounded list of the topics that recently changed in this node's metadata.
 
-    A reader remembers `TopicChanges.change_count`, and later passes it to `TopicChanges.changed_since`.
+    A reader remembers `change_count`, and later passes it to `changed_since`.
     """
 
     def __init__(self) -> None:
@@ -26,10 +26,11 @@ class TopicChanges:
         """The number of changes so far."""
 
     def changed_since(self, seen_count: int) -> dict[int, str] | None:
-        """Return the names, by id, of the topics created, changed or deleted after the given count.
+        """Return {id: name} of the topics that changed since `change_count` was `seen_count`.
 
-        Return None if that is not known, in which case any topic may have changed. The name is empty
-        if the topic was deleted before anyone on this node could see it.
+        Creations and deletions count as changes. Return None if the list no longer goes back that far, so
+        that any topic may have changed. A name is empty if the topic was deleted before anyone on this
+        node could see it.
         """
         if self.change_count - seen_count > len(self._recent_changes):
             return None
@@ -38,7 +39,10 @@ class TopicChanges:
     def record_changes(
         self, records: Iterable[Record], before: MetadataState, after: MetadataState
     ) -> None:
-        """Remember which topics the records changed. They led from the state `before` to `after`."""
+        """Remember the topics that these metadata records changed.
+
+        `before` and `after` are the metadata before and after the records, and supply the topics' names.
+        """
         for topic_id in dict.fromkeys(each for one in records for each in topics_changed_by(one)):
             topic = after.topics.get(topic_id) or before.topics.get(topic_id)
             self._recent_changes.appendleft((topic_id, topic.name if topic else ""))

@@ -32,10 +32,10 @@ from streamlog.model.settings.node import NodeConfig
 
 
 class NodeAddresses:
-    """Implements replication.group.AddressBook on top of the view.
+    """Gives the replication layer the addresses of other nodes (`replication.group.AddressBook`).
 
-    Until the metadata is applied, it answers from this node's metadata log and from the configured
-    controllers.
+    They come from the applied metadata. Until that is available, they come from this node's metadata log
+    and from the configured controllers.
     """
 
     def __init__(self, view: ClusterView) -> None:
@@ -60,7 +60,7 @@ class NodeAddresses:
 
 
 class ClusterView:
-    """The metadata as this node has applied it."""
+    """This node's copy of the cluster metadata, with lookups of nodes, topics and partitions."""
 
     def __init__(self, config: NodeConfig) -> None:
         self._node_id = NodeId(config.node_id)
@@ -99,17 +99,21 @@ class ClusterView:
 
     @cached_property
     def policy(self) -> AccessPolicy:
-        """The access policy. It is a new object after each change to the access entries."""
+        """The users, ACLs and quotas, indexed for permission checks. Each change makes a new object."""
         return AccessPolicy(() if self._state is None else self._state.access.values())
 
     def on_policy_changed(self, watcher: Callable[[], None]) -> None:
-        """Call `watcher` synchronously at each policy change, before anyone else learns of it."""
+        """Register `watcher` to be called whenever users, ACLs or quotas change.
+
+        The call is synchronous, and precedes every other notification of the change.
+        """
         self._policy_watchers.append(watcher)
 
     def on_users_deleted(self, watcher: Callable[[Sequence[str]], None]) -> None:
-        """Call `watcher` synchronously with deleted users, even if they exist again by then.
+        """Register `watcher` to be called synchronously with the names of deleted users.
 
-        A snapshot hides the deletions that it contains.
+        It is called even for a user that has been created again. It is not called for deletions that this
+        node learns only from a snapshot.
         """
         self._user_watchers.append(watcher)
 
@@ -137,22 +141,23 @@ class ClusterView:
         return self._configured_addresses.get(node_id)
 
     def fallback_address_of(self, node_id: NodeId) -> str | None:
-        """Return a controller's configured address, if the registered one differs and may be stale.
+        """Return a controller's configured address if it differs from the registered one, or else None.
 
-        When all nodes have moved, none can register until a majority has found each other.
+        Only a node that has not caught up since its start uses it. If all nodes have changed addresses,
+        none can register its new one until a majority of the controllers have found each other.
         """
         configured = None if self.has_caught_up else self._configured_addresses.get(node_id)
         return None if configured == self.address_of(node_id) else configured
 
     def has_registered(self, node_id: NodeId) -> bool:
-        """Return whether `address_of` has the node's registered address, not a configured one."""
+        """Return whether the node's address is known from its registration, not just from settings."""
         return node_id in self._remembered_addresses or self.node(node_id) is not None
 
     def other_nodes(self) -> Sequence[NodeId]:
         """Return the ids of all other known nodes, in ascending order.
 
-        These are the registered and remembered nodes and the configured controllers, except removed
-        nodes.
+        These are the configured controllers and the nodes with a registration in the metadata log, even
+        an unapplied one. Removed nodes are left out.
         """
         return self._other_node_ids
 
@@ -162,11 +167,11 @@ class ClusterView:
         return len(self._other_node_ids) + 1 - sharing
 
     def purpose_of(self, topic: Topic) -> str:
-        """Return a topic's purpose, which marks the topics that store a queue or a stream."""
+        """Return the topic's setting `purpose`: general use, or storing a queue or a stream."""
         return self._state.purpose_of(topic) if self._state else topic.config.purpose
 
     def settings_for_purpose(self, purpose: str) -> dict[str, str]:
-        """Return the settings of a new topic for a queue or a stream."""
+        """Return the settings with which to create a topic that stores a queue or a stream."""
         state = self._state
         version = max(state.cluster_version, state.newest_supported_version) if state else 0
         return settings_for_purpose(purpose, is_known=version >= VERSION_WITH_TOPIC_PURPOSES)
@@ -193,7 +198,10 @@ class ClusterView:
         return topic.partitions[number]
 
     def allows_controller_reports(self) -> bool:
-        """Return whether the cluster version lets controllers send reports to the other nodes."""
+        """Return whether the cluster version lets controllers add reports to heartbeat responses.
+
+        A report tells a node of a large cluster which nodes are alive, and which leaders have changed.
+        """
         return self.has_version(VERSION_WITH_CONTROLLER_REPORTS)
 
     def has_version(self, version: int) -> bool:
@@ -201,7 +209,7 @@ class ClusterView:
         return self._state is not None and self._state.cluster_version >= version
 
     def deleted_groups(self, group_ids: Iterable[GroupId]) -> list[GroupId]:
-        """Return the ids in `group_ids` whose topics were deleted. This visits all partitions."""
+        """Return those of the Raft group ids whose topics were deleted. This scans all partitions."""
         if (state := self._state) is None:
             return []
         existing = {each.group_id for topic in state.topics.values() for each in topic.partitions}
@@ -223,11 +231,14 @@ class ClusterView:
             await self.wait_for_change()
 
     def set_cluster_id(self, cluster_id: int) -> None:
-        """Set the cluster that the node belongs to. Only the view's owner calls this."""
+        """Set the id of the cluster that this node belongs to. Only `Cluster.start` calls this."""
         self._cluster_id = cluster_id
 
     def remember_addresses(self, addresses: Mapping[NodeId, RememberedAddress]) -> None:
-        """Use node addresses from the unapplied metadata log, each until its record is applied."""
+        """Use node addresses from registrations that are in the metadata log but not applied yet.
+
+        Each address is used until its registration is applied.
+        """
         self._remembered_addresses = dict(addresses)
         self._drop_applied_addresses()
         self._refresh_other_nodes()
@@ -273,7 +284,10 @@ class ClusterView:
                 waiter.set_result(None)
 
     def _drop_applied_addresses(self) -> bool:
-        """Drop the remembered addresses that the applied metadata now has. Return whether any was."""
+        """Forget the addresses from `remember_addresses` whose registrations have now been applied.
+
+        Return whether any address was forgotten.
+        """
         known = [
             n
             for n, at in self._remembered_addresses.items()

@@ -45,7 +45,10 @@ _PEM_FOR_OPENSSL: Final = re.compile(
 
 
 class UnusableFile(ValueError):
-    """A file cannot be used. The message completes a sentence that begins with the file's name."""
+    """A settings, password, token or PEM file is missing, unreadable or malformed.
+
+    The message lacks the file's name, which `message_for` puts in front.
+    """
 
     def message_for(self, name: object) -> str:
         """Return the complete error message for the file with this name."""

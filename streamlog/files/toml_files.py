@@ -36,7 +36,7 @@ _COMMON_MISTAKES: Final = (
 
 
 def read_toml(path: Path) -> dict[str, Any]:
-    """Return the tables of a file. Raises UnusableFile."""
+    """Parse a TOML file, tolerating slips such as curly quotes. Raises UnusableFile."""
     text = decode_text(read_bytes(path, pipe=True)[0])
     with suppress(ValueError, RecursionError):
         return tomllib.loads(text)

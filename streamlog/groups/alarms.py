@@ -1,6 +1,7 @@
 """Logs one event when a problem in a consumer group begins, and one when it ends.
 
-Invariant: a round raises at most EVENTS_MAX alarms. Later rounds raise the rest if they persist.
+Invariant: a round raises at most ALARMS_PER_ROUND_MAX alarms. Later rounds raise the rest if they
+persist.
 """
 
 from __future__ import annotations
@@ -18,10 +19,10 @@ _log = logging.getLogger(__name__)
 
 
 class GroupAlarms:
-    """Remembers the active alarms, so that each is logged only once."""
+    """Logs when members stall or partitions stay unowned, once at the start and once at the end."""
 
     def __init__(self, name_of: Callable[[TopicPartition], str]) -> None:
-        """`name_of` returns a partition's name for the log."""
+        """Take `name_of`, a function that returns a partition's name for log messages."""
         self._partition_name_of = name_of
         self._stalled_members: dict[tuple[GroupName, MemberId], None] = {}
         self._groups_with_unowned: dict[GroupName, None] = {}

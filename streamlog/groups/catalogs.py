@@ -26,12 +26,15 @@ def _view_of(topic: Topic | None) -> TopicView | None:
 
 
 def _serials_of(topic: Topic) -> Sequence[PartitionSerial]:
-    """Return the partitions' Raft group ids, which increase, are unique and survive moves."""
+    """Return a serial number for each partition of the topic, which shows the order of creation.
+
+    Raft group ids serve for that, because they increase, are unique and survive moves.
+    """
     return tuple(PartitionSerial(partition.group_id) for partition in topic.partitions)
 
 
 class TopicCatalogCache:
-    """Builds catalogs from the applied metadata, and reuses their contents until topics change."""
+    """Gives group coordinators the cluster's topics as a `TopicCatalog`, rebuilt only on a change."""
 
     def __init__(self, view: ClusterView) -> None:
         self._view = view
@@ -39,7 +42,7 @@ class TopicCatalogCache:
         self._catalog = TopicCatalog.of(0, ())
 
     def current(self) -> TopicCatalog:
-        """Return the current catalog. Its version is the applied offset of the metadata."""
+        """Return the cluster's current topics. The catalog's version is the applied metadata offset."""
         state = self._view.state
         version = int(self._view.metadata_offset)
         if state is None:
@@ -57,9 +60,10 @@ class TopicCatalogCache:
     def _with_topics_updated(
         self, topics: Mapping[int, Topic], topic_ids: Iterable[TopicId]
     ) -> TopicCatalog:
-        """Return a catalog in which these topics are current, or the same one if they already are.
+        """Return the catalog with the entries for `topic_ids` refreshed from the metadata's `topics`.
 
-        The ids ascend, so a deleted topic gives up its name before a newer topic takes it.
+        If nothing differs, the same object is returned. The ids must ascend, so that a deleted topic
+        gives up its name before a newer topic takes it.
         """
         catalog = self._catalog
         views = {each: _view_of(topics.get(each)) for each in topic_ids}

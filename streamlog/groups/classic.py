@@ -20,7 +20,10 @@ from streamlog.groups.coordinator import GroupCoordinator
 
 
 async def join(coordinator: GroupCoordinator, command: ClassicJoin) -> tuple[Group, MemberId]:
-    """Wait for a generation that includes the member. Return the group and the replaced member."""
+    """Handle Kafka's JoinGroup: wait until a generation that includes the member has begun.
+
+    Return the group, and the id of the static member that this one replaced, or NO_MEMBER.
+    """
     caller = ClassicCaller(command.group, command.member.member_id, command.member.instance_id)
     _renew_session(coordinator, caller)
     removed = cast("MemberNotifications", await coordinator.execute(command)).removed
@@ -37,7 +40,7 @@ async def join(coordinator: GroupCoordinator, command: ClassicJoin) -> tuple[Gro
 
 
 async def sync(coordinator: GroupCoordinator, command: ClassicSync) -> Group:
-    """Wait for the assignments of the member's generation, and return the group."""
+    """Handle Kafka's SyncGroup: wait until the group's leader has sent assignments. Return the group."""
     caller = command.caller
     _renew_session(coordinator, caller)
     await coordinator.execute(command)
@@ -50,13 +53,13 @@ async def sync(coordinator: GroupCoordinator, command: ClassicSync) -> Group:
 
 
 async def heartbeat(coordinator: GroupCoordinator, caller: ClassicCaller) -> None:
-    """Renew the member's session. Raises if the member must join again."""
+    """Handle Kafka's Heartbeat: renew the member's session. Raises if the member must join again."""
     _renew_session(coordinator, caller)
     await coordinator.read(lambda state: classic.check_heartbeat(state, caller))
 
 
 async def commit(coordinator: GroupCoordinator, command: ClassicCommit) -> None:
-    """Store the offsets, and return once they are committed."""
+    """Handle a classic member's OffsetCommit, and return once the offsets are replicated."""
     _renew_session(coordinator, command.caller)
     await coordinator.leader_state().commits.add(command)
 

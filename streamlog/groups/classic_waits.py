@@ -25,20 +25,23 @@ Above this limit, the oldest one is forgotten, and its client asks for another.
 
 
 class ClassicGroupWaiters:
-    """Tracks issued member ids that are not used yet (KIP-394), and wakes waiting requests."""
+    """Lets Kafka's JoinGroup and SyncGroup requests wait for their group to change.
+
+    It also remembers the member ids that were issued to new members but not used yet (KIP-394).
+    """
 
     def __init__(self) -> None:
         self._pending_member_ids: dict[tuple[GroupName, MemberId], bool] = {}
         self._change_events: dict[GroupName, asyncio.Event] = {}
 
     def add_pending_id(self, name: GroupName, member_id: MemberId) -> None:
-        """Allow a new member to join with this id."""
+        """Remember a member id that was issued to a new member, so that its next JoinGroup may use it."""
         self._pending_member_ids[name, member_id] = True
         if len(self._pending_member_ids) > PENDING_IDS_MAX:
             del self._pending_member_ids[next(iter(self._pending_member_ids))]
 
     def take_pending_id(self, name: GroupName, member_id: MemberId) -> bool:
-        """Consume a pending id, and return whether it was pending.
+        """Return whether this member id was issued and is still unused, and mark it as used.
 
         An id works only once, so that an expired member learns that it lost its partitions.
         """
@@ -51,13 +54,13 @@ class ClassicGroupWaiters:
                 await self._change_events.setdefault(name, asyncio.Event()).wait()
 
     def wake_affected(self, records: Iterable[Record]) -> None:
-        """Wake the requests that these committed records affect."""
+        """Wake the waiting JoinGroup and SyncGroup requests of the groups that these records change."""
         for record in records:
             if record.group in self._change_events and _should_wake_waiters(record):
                 self._change_events.pop(record.group).set()
 
     def wake_all(self) -> None:
-        """Wake all requests, because this node is no longer the leader."""
+        """Wake all waiting JoinGroup and SyncGroup requests, as this node no longer coordinates."""
         for event in self._change_events.values():
             event.set()
 

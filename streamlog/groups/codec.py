@@ -38,7 +38,7 @@ DESCRIBED_METADATA_BYTES_MAX: Final = 1 << 20
 
 
 def member_info_from_proto(join: pb.MemberJoin, peer: str) -> MemberInfo:
-    """Build a member's description from its join request and its address, `peer`."""
+    """Build a `MemberInfo` from a consumer's join request and its network address, `peer`."""
     host = peer if peer.isprintable() else ascii(peer)
     return MemberInfo(
         MemberId(join.member_id),
@@ -97,7 +97,7 @@ def offset_to_proto(
 def assignment_to_proto(
     assignment: MemberAssignment, info: MemberInfo, names: Mapping[int, str]
 ) -> pb.MemberAssignment:
-    """Encode an assignment. `names` maps the ids of the group's topics to their names."""
+    """Convert a member's partition assignment to protobuf. `names` maps topic ids to topic names."""
     message = pb.MemberAssignment(
         member_epoch=assignment.member_epoch,
         group_epoch=assignment.group_epoch,
@@ -120,7 +120,10 @@ def assignment_to_proto(
 
 
 def description_to_proto(group: GroupDetails) -> pb.DescribeGroupResponse:
-    """Encode a description. The caller adds the connection states and the coordinator."""
+    """Convert a consumer group's details to a DescribeGroup response.
+
+    The caller must add whether each member is connected, and which node is the coordinator.
+    """
     counts = (
         len(group.members),
         group.epoch,
@@ -150,7 +153,10 @@ def description_to_proto(group: GroupDetails) -> pb.DescribeGroupResponse:
 def _offsets_for_description(
     commits: Sequence[tuple[TopicPartition, Commit]],
 ) -> list[pb.GroupOffset]:
-    """Encode the offsets, with their metadata until DESCRIBED_METADATA_BYTES_MAX is reached."""
+    """Convert committed offsets for a DescribeGroup response.
+
+    Their metadata strings are included only up to a total of DESCRIBED_METADATA_BYTES_MAX.
+    """
     left = DESCRIBED_METADATA_BYTES_MAX
     found = []
     for partition, commit in commits:
@@ -160,7 +166,7 @@ def _offsets_for_description(
 
 
 def topic_ids_of(group: GroupDetails) -> list[int]:
-    """Return the sorted ids of the topics that the description mentions."""
+    """Return the sorted ids of the topics that a group subscribes to or has committed offsets for."""
     named = {view.topic_id: None for view in group.topics}
     for partition, _ in group.commits:
         named[partition.topic_id] = None

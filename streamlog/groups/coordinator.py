@@ -71,9 +71,10 @@ _log = logging.getLogger(__name__)
 
 
 class GroupCoordinator(PartitionCoordinator[CoordinatorState, Command, Record, GroupLeaderState]):
-    """Answers members, operators and metrics for the consumer groups of one partition.
+    """Coordinates the consumer groups that are stored in one partition of `__consumer_offsets`.
 
-    Its methods raise GroupError in addition to the errors of every `PartitionCoordinator`.
+    It serves their members, operators and the metrics. Its methods raise GroupError in addition to the
+    errors of every `PartitionCoordinator`.
     """
 
     def __init__(
@@ -136,9 +137,9 @@ class GroupCoordinator(PartitionCoordinator[CoordinatorState, Command, Record, G
         self.refresh_topics_if_changed(name, catalog)
 
     async def poll(self, command: Poll) -> PollResult:
-        """Handle a heartbeat of a member that has no stream.
+        """Handle a heartbeat of a Kafka KIP-848 consumer, and return its assignment.
 
-        Such a member cannot take the instance id of a member that has one.
+        Such a consumer cannot take over the instance id of a native member that is connected.
         """
         lead = self.leader_state()
         name = command.group
@@ -151,7 +152,7 @@ class GroupCoordinator(PartitionCoordinator[CoordinatorState, Command, Record, G
         return cast("PollResult", response)
 
     def on_disconnected(self, session: MemberSession) -> None:
-        """End the session of a stream that has closed. The member stays in its group."""
+        """End a member's session, because its gRPC stream has closed. It stays in its group for now."""
         session.end(None)
         if self._leader_state is not None:
             self._leader_state.on_disconnected(session)
@@ -159,7 +160,7 @@ class GroupCoordinator(PartitionCoordinator[CoordinatorState, Command, Record, G
     async def heartbeat(
         self, session: MemberSession, epoch: Epoch, assigned_count: int, handled_count: int
     ) -> queries.HeartbeatResult:
-        """Renew the member's session, and resend its assignment if the member's is outdated."""
+        """Renew the member's session, and resend its assignment if it has missed the latest one."""
         self._leader_state_for(session).record_contact(session, handled_count)
         answer = await self.read(
             lambda state: queries.check_heartbeat(
@@ -202,8 +203,8 @@ class GroupCoordinator(PartitionCoordinator[CoordinatorState, Command, Record, G
     def assignment_to_send(self, session: MemberSession) -> tuple[MemberAssignment, MemberInfo]:
         """Return the assignment to send to the member now, and the member's details.
 
-        A new grant carries the offset to start from. So it is withheld while an open transaction may
-        still change that offset.
+        A newly assigned partition comes with its committed offset. It is therefore left out while an
+        open transaction may still change that offset.
         """
         found = queries.current_assignment(self.state, session.group, session.member_id)
         group = self.state.groups[session.group]
@@ -232,19 +233,25 @@ class GroupCoordinator(PartitionCoordinator[CoordinatorState, Command, Record, G
     async def commit_as_non_member(
         self, name: GroupName, offsets: Sequence[OffsetToCommit], user: str = ""
     ) -> None:
-        """Commit without being a member. If the group is new, `user` becomes its creator."""
+        """Commit offsets for a caller that is not a member of the group, such as an operator.
+
+        If the group is new, `user` becomes its creator.
+        """
         catalog = self._catalogs.current()
         now_ms = self._clock.wall_ms()
         await self._execute(StoreOffsets(name, tuple(offsets), catalog, now_ms, user))
         self.refresh_topics_if_changed(name, catalog)
 
     async def stage_offsets(self, command: StageOffsets) -> None:
-        """Stage the offsets of a transaction. The command is queued before the first `await` suspends."""
+        """Store offsets that a transaction commits, as pending until the transaction ends.
+
+        The command is queued before this coroutine first suspends.
+        """
         await self._execute(command)
         self.refresh_topics_if_changed(command.caller.group, command.catalog)
 
     async def end_staging(self, command: EndStaging) -> None:
-        """Commit or discard the offsets of a transaction, if it has any."""
+        """Commit or discard the pending offsets of a transaction that has ended, if it has any."""
         await self._execute(command)
 
     async def reset_offsets(self, name: GroupName, offsets: Sequence[OffsetToCommit]) -> Epoch:
@@ -268,11 +275,11 @@ class GroupCoordinator(PartitionCoordinator[CoordinatorState, Command, Record, G
     async def committed_offsets(
         self, name: GroupName, partitions: Sequence[TopicPartition] | None, *, stable: bool = False
     ) -> tuple[dict[TopicPartition, Commit], tuple[TopicPartition, ...]]:
-        """Return the commits of `partitions`, or of all partitions if it is None.
+        """Return a group's committed offsets of `partitions`, or of all partitions if that is None.
 
-        The second result lists those of `partitions` that have no commit and must be read from the
-        start. Both are empty if the group does not exist. With `stable`, this raises
-        CONCURRENT_TRANSACTIONS while a transaction has staged one of the offsets.
+        The second result lists those of `partitions` that must be read from the start. Both results are
+        empty if the group does not exist. With `stable`, raise CONCURRENT_TRANSACTIONS while an open
+        transaction may still change one of the offsets.
         """
         catalog = self._catalogs.current()
         try:
@@ -304,7 +311,11 @@ class GroupCoordinator(PartitionCoordinator[CoordinatorState, Command, Record, G
         return await self.read(lambda state: queries.describe_group(state, name))
 
     def is_connected(self, name: GroupName, member_id: MemberId) -> bool:
-        """Return whether the member has a stream here or polls, as Kafka's members do."""
+        """Return whether the member counts as connected.
+
+        A native member needs an open stream to this node. A Kafka consumer always counts, unless it is
+        a static member that has left temporarily.
+        """
         group = self.state.groups.get(name)
         member = group.members.get(member_id) if group is not None else None
         if member is not None and member.poller is not None:
@@ -316,7 +327,7 @@ class GroupCoordinator(PartitionCoordinator[CoordinatorState, Command, Record, G
     def inactivity_of(self, name: GroupName, member_id: MemberId) -> MemberInactivity:
         """Return the milliseconds since the member's last contact and since its last progress.
 
-        The second is 0 while the member owns nothing. Both are 0 for an unknown member.
+        The second number is 0 while the member owns no partition. Both are 0 for an unknown member.
         """
         found = (
             self._leader_state.inactivity_of(name, member_id)
@@ -342,7 +353,10 @@ class GroupCoordinator(PartitionCoordinator[CoordinatorState, Command, Record, G
         session.held_records.report(held, self._clock.monotonic_ms())
 
     def findings(self, name: GroupName) -> tuple[Finding, ...]:
-        """Return the group's problems, or none if this node is not the leader."""
+        """Return the group's stalled members, unowned partitions and missing topics.
+
+        The result is empty if this node is not the coordinator's leader.
+        """
         group = self.state.groups.get(name)
         if self._leader_state is None or group is None:
             return ()
@@ -431,7 +445,7 @@ class GroupCoordinator(PartitionCoordinator[CoordinatorState, Command, Record, G
     # Helpers.
 
     def _leader_state_for(self, session: MemberSession) -> GroupLeaderState:
-        """Return the leader's state, or raise the error that ended the session."""
+        """Return the in-memory leader state for a member's request. Raise if its session has ended."""
         if session.ended:
             raise session.end_error or self.not_leader_error()
         return self.leader_state()
@@ -446,9 +460,10 @@ class GroupCoordinator(PartitionCoordinator[CoordinatorState, Command, Record, G
         return decided
 
     def refresh_topics_if_changed(self, name: GroupName, catalog: TopicCatalog) -> None:
-        """Refresh the group's topics if they changed while a command was using `catalog`.
+        """Schedule an update of the group's topics if the cluster's topics now differ from `catalog`.
 
-        The group may not have existed yet when the other groups were refreshed.
+        Call it after a command that used `catalog`. A group that the command created may have missed
+        the update that all other groups got.
         """
         if self._leader_state is not None and not have_same_topics(
             self._catalogs.current(), catalog

@@ -9,7 +9,7 @@ from consumer_groups.responses import BatchedCommitsResult
 
 
 class GroupCounters:
-    """The totals since the node started, across all of its terms as a leader."""
+    """Counts offset commits and rebalances that this node has coordinated since it started."""
 
     def __init__(self) -> None:
         self.commits = 0
@@ -18,7 +18,7 @@ class GroupCounters:
         self.rebalances: dict[Cause, int] = dict.fromkeys(Cause, 0)
 
     def count_applied(self, records: Iterable[Record]) -> None:
-        """Count records that were committed while this node was the leader."""
+        """Count the offset commits and rebalances in records that this node committed as leader."""
         for record in records:
             if isinstance(record, OffsetsCommitted):
                 self.commits += 1
@@ -27,6 +27,9 @@ class GroupCounters:
                 self.rebalances[record.cause] += 1
 
     def count_merged(self, decided: BatchedCommitsResult) -> None:
-        """Count the commits and offsets that `count_applied` missed, because they shared a record."""
+        """Count the offset commits that batching merged into the log record of another commit.
+
+        `count_applied` sees only the merged record.
+        """
         self.commits += decided.merged_commits
         self.committed_offsets += decided.merged_offsets

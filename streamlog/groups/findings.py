@@ -25,7 +25,7 @@ TOPIC_MISSING: Final = "topic_missing"
 
 @dataclass(frozen=True, slots=True)
 class AlarmThresholds:
-    """How many milliseconds each problem must last to be reported. 0 disables the check."""
+    """How long a member may stall, or a partition stay unowned, before an alarm. 0 disables it."""
 
     no_progress_ms: int
     unowned_ms: int
@@ -47,7 +47,10 @@ class Finding:
 def findings_of(
     group: Group, deadlines: MemberDeadlines, now_ms: float, bounds: AlarmThresholds
 ) -> tuple[Finding, ...]:
-    """Return up to FINDINGS_MAX findings. `now_ms` must be on the clock of the deadlines."""
+    """Return a group's stalled members, unowned partitions and missing topics, up to FINDINGS_MAX.
+
+    `now_ms` must be on the same monotonic clock as `deadlines`.
+    """
     return tuple(islice(_iterate_findings(group, deadlines, now_ms, bounds), FINDINGS_MAX))
 
 

@@ -31,7 +31,10 @@ class HeldRecordsTracker:
         self._last_report_ms = 0.0
 
     def report(self, held: Iterable[HeldOffsetRange], now_ms: float) -> None:
-        """Replace the last report. An entry that is repeated keeps its age."""
+        """Store the offset ranges that the member now reports as in progress, dropping the others.
+
+        A range that was also in the previous report keeps its age.
+        """
         self._first_reported_ms = {
             each: self._first_reported_ms.get(each, now_ms)
             for each in islice(held, HELD_RANGES_MAX)
@@ -39,10 +42,10 @@ class HeldRecordsTracker:
         self._last_report_ms = now_ms
 
     def durations_ms(self) -> dict[HeldOffsetRange, int]:
-        """Return the time between the first and the last report of each entry.
+        """Return how long the member has been reporting each offset range as in progress.
 
-        The time since the last report does not count: a member that has gone silent may have moved
-        on to another record.
+        The time since its last report does not count, because a member that has gone silent may have
+        moved on to another record.
         """
         return {
             each: int(self._last_report_ms - at_ms)

@@ -41,7 +41,7 @@ class UnreadBacklog(NamedTuple):
 
 
 class GroupLagReader:
-    """Measures lag by asking partition leaders, including this node, what follows committed offsets."""
+    """Measures consumer lag, by asking each partition's leader what lies beyond a committed offset."""
 
     def __init__(self, calls: PartitionLeaderCalls) -> None:
         self._calls = calls
@@ -49,7 +49,10 @@ class GroupLagReader:
     async def read(
         self, positions: Iterable[GroupPosition]
     ) -> dict[PartitionOffsetKey, UnreadBacklog]:
-        """Return the unread backlog after each position. Positions without an answer are omitted."""
+        """Return the unread backlog after each committed offset, by (topic id, partition, offset).
+
+        An offset is left out if its partition's leader does not answer.
+        """
         by_node: dict[NodeId, list[PartitionOffsetKey]] = {}
         seen: dict[PartitionOffsetKey, None] = {}
         for count, position in enumerate(positions, start=1):

@@ -121,7 +121,10 @@ class GroupLeaderState:
 
     @contextmanager
     def track_join(self, name: GroupName, info: MemberInfo) -> Iterator[bool]:
-        """Wrap a join, and yield whether another connected or joining member has its instance id."""
+        """Mark a join as in progress for the `with` block, to detect duplicate static members.
+
+        Yield whether another member with the same instance id is connected or is joining too.
+        """
         if not info.instance_id:
             yield False
             return
@@ -162,7 +165,7 @@ class GroupLeaderState:
         return session
 
     def on_disconnected(self, session: MemberSession) -> None:
-        """Forget the stream. The member's session timeout continues from its last contact."""
+        """Forget a member's closed stream. Its session timeout keeps running from its last contact."""
         sessions = self._sessions.get(session.group)
         if sessions is None or sessions.get(session.member_id) is not session:
             return
@@ -180,7 +183,7 @@ class GroupLeaderState:
             self._deadlines.record_progress(session.group, session.member_id, now_ms)
 
     def record_poll(self, name: GroupName, member_id: MemberId) -> None:
-        """Record a request of a Kafka consumer as both contact and progress.
+        """Renew a Kafka consumer's session, and also reset its no-progress timer.
 
         Kafka's consumers leave their group by themselves when they stall.
         """
@@ -215,7 +218,7 @@ class GroupLeaderState:
         return {} if session is None else session.held_records.durations_ms()
 
     def findings(self, group: Group, bounds: AlarmThresholds) -> tuple[Finding, ...]:
-        """Return the group's current problems."""
+        """Return the group's stalled members, unowned partitions and missing topics."""
         return findings_of(group, self._deadlines, self._clock.monotonic_ms(), bounds)
 
     def stalled_members(self, bound_ms: float) -> list[StalledMember]:
@@ -267,16 +270,19 @@ class GroupLeaderState:
     # Topics.
 
     def schedule_topic_refresh(self, name: GroupName) -> None:
-        """Schedule a refresh of this group's topics."""
+        """Schedule matching this group's subscriptions against the cluster's current topics."""
         self._groups_to_refresh[name] = None
         self._refresh_due.set()
 
     def on_topics_changed(self) -> None:
-        """Schedule a refresh of the groups that the latest change of topics affects."""
+        """Schedule an update of the groups whose subscribed topics were created, deleted or grown."""
         self._refresh_due.set()
 
     async def watch_topics(self) -> None:
-        """Refresh all groups once, and then those whose topics change, until cancelled."""
+        """Keep the groups' subscriptions matched to the cluster's topics, until cancelled.
+
+        All groups are checked at first, and after that only the groups whose topics change.
+        """
         before: TopicCatalog | None = None
         while True:
             self._refresh_due.clear()

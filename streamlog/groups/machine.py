@@ -42,12 +42,12 @@ class GroupMachine:
         return self._machine.encode(record)
 
     def decode(self, data: bytes) -> Record:
-        """Decode a record of the log. Raises UnreadableGroups."""
+        """Decode a record of the log. Raises UnreadableGroupState."""
         return self._machine.decode(data)
 
     def snapshot(self, state: CoordinatorState) -> bytes:
         return self._machine.snapshot(state)
 
     def restore(self, data: bytes) -> CoordinatorState:
-        """Decode a snapshot. Raises UnreadableGroups."""
+        """Decode a snapshot. Raises UnreadableGroupState."""
         return self._machine.restore(data)

@@ -48,7 +48,7 @@ METHOD_NAME: Final = "GroupService/Membership"
 
 
 class MembershipService:
-    """Serves Membership streams."""
+    """Serves the gRPC method Membership, the stream over which a native consumer is in its group."""
 
     def __init__(
         self, coordinators: CoordinatorRouting[GroupCoordinator], counters: TrafficCounters
@@ -141,9 +141,10 @@ class _MemberStream:
     # Requests from the member.
 
     async def read_requests(self) -> None:
-        """Handle the member's requests until it closes the stream or leaves.
+        """Handle the member's requests until it closes the stream or leaves the group.
 
-        An error ends the session. `write_responses` raises it after sending the buffered responses.
+        An error ends the session. `write_responses` then sends the buffered responses, and raises that
+        error.
         """
         try:
             while not self._session.ended and (data := await self._stream.receive()) is not None:

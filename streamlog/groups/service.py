@@ -46,7 +46,7 @@ RequestT = TypeVar("RequestT", bound=Message)
 
 
 class GroupService(CallerBoundService):
-    """Answers the calls of GroupService with the coordinators on this node."""
+    """Implements the gRPC service for consumer groups, using the coordinators on this node."""
 
     def __init__(
         self,
@@ -71,7 +71,7 @@ class GroupService(CallerBoundService):
         return self.routing.for_listener(self.listener)
 
     def service(self, handlers: HandlerFactory) -> Service:
-        """Return GroupService for the listeners."""
+        """Return the gRPC service definition, with its handlers, for the node's listeners."""
 
         def unary(
             kind: type[RequestT], method: Callable[[GroupService, RequestT], Awaitable[Message]]

@@ -20,7 +20,7 @@ REPLIES_MAX: Final = 256
 
 
 class MemberSession:
-    """The coordinator's side of one member's stream."""
+    """The coordinator's state for one connected member: what to send it, and why its stream ended."""
 
     def __init__(self, group: GroupName, member_id: MemberId) -> None:
         self.group = group
@@ -39,7 +39,7 @@ class MemberSession:
         self._wake = Wakeup()
 
     def on_member_updated(self, member: Member) -> None:
-        """Mark an assignment as due if the member's epoch or partitions have changed."""
+        """Schedule sending the member its assignment, if its epoch or partitions have changed."""
         seen = self._last_seen_member
         self._last_seen_member = member
         if (
@@ -51,7 +51,7 @@ class MemberSession:
             self.mark_assignment_due()
 
     def mark_assignment_due(self) -> None:
-        """Mark an assignment as due."""
+        """Schedule sending the member its current assignment, and wake the stream's writer."""
         self._assignment_due = True
         self._wake.notify()
 
@@ -76,7 +76,7 @@ class MemberSession:
             await self._wake.wait()
 
     def take_assignment_due(self) -> bool:
-        """Return whether an assignment must be sent now, and clear the mark."""
+        """Return whether the member's assignment must be sent now, and reset that flag."""
         due = self._assignment_due
         self._assignment_due = False
         return due and not self.ended

@@ -39,7 +39,7 @@ class GroupPosition(NamedTuple):
 
 @dataclass(slots=True)
 class GroupSurvey:
-    """The state of all consumer groups that this node coordinates."""
+    """A snapshot of the consumer groups that this node coordinates, for metrics and alarms."""
 
     phases: dict[GroupPhase, int] = field(default_factory=lambda: dict.fromkeys(GroupPhase, 0))
     members: dict[GroupName, int] = field(default_factory=dict)
@@ -55,7 +55,7 @@ class GroupSurvey:
 
 
 async def take_group_survey(coordinators: Sequence[GroupCoordinator]) -> GroupSurvey:
-    """Survey every group whose coordinator leads on this node."""
+    """Collect the phases, members, alarms and offsets of the groups that this node coordinates."""
     survey = GroupSurvey()
     seen = 0
     for coordinator in coordinators:

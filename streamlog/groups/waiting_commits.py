@@ -41,7 +41,10 @@ class CommitBatcher:
         not_leader: Callable[[], Exception],
         start: Callable[[Coroutine[object, object, None], str], object],
     ) -> None:
-        """`start` starts a background task, which may outlast the term to learn a commit's outcome."""
+        """Take `execute`, which commits one batch, and `start`, which starts a background task.
+
+        That task may outlive this node's leadership, to learn the outcome of a commit in flight.
+        """
         self._leadership_lost_error = LeadershipLost(group.creation.group_id, group.term)
         self._execute = execute
         self._not_leader = not_leader
@@ -65,7 +68,10 @@ class CommitBatcher:
         return answer
 
     def fail_waiting(self) -> None:
-        """Fail the commits that are not in flight. They have had no effect."""
+        """Fail the queued commits that were not submitted yet, with a not-leader error.
+
+        They have had no effect.
+        """
         while self._waiting:
             _complete_future(self._waiting.popleft()[1], self._not_leader())
 

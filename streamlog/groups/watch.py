@@ -42,7 +42,7 @@ class PartitionLag:
 
 @dataclass(frozen=True, slots=True)
 class GroupTotals:
-    """The size and the lag of one group."""
+    """One consumer group's member count and its lag over all partitions."""
 
     group: GroupName
     members: int
@@ -54,7 +54,7 @@ class GroupTotals:
 
 @dataclass(frozen=True, slots=True)
 class GroupReport:
-    """The result of one round."""
+    """The periodic summary of the groups that this node coordinates: their states, alarms and lag."""
 
     taken_at_ms: float
     """The time of the report on the monotonic clock."""
@@ -71,7 +71,7 @@ class GroupReport:
 
 
 class GroupMonitor:
-    """Keeps the latest report on the node's consumer groups."""
+    """Periodically measures the state and lag of the groups that this node coordinates."""
 
     def __init__(
         self, groups: GroupCoordinators, reader: GroupLagReader, view: ClusterView, clock: Clock
@@ -86,7 +86,7 @@ class GroupMonitor:
 
     @property
     def counters(self) -> GroupCounters:
-        """The coordinators' counters since the node started."""
+        """The numbers of offset commits and rebalances since the node started."""
         return self._groups.counters
 
     async def run_round(self) -> None:
@@ -110,7 +110,10 @@ async def build_report(
     now_ms: float,
     wall_ms: int,
 ) -> GroupReport:
-    """Summarize a survey and its lag, yielding to the event loop at intervals."""
+    """Combine a snapshot of the groups with their measured lag into a `GroupReport`.
+
+    It yields to the event loop at intervals.
+    """
     worst: list[PartitionLag] = []
     slice_: list[PartitionLag] = []
     records = dict.fromkeys(survey.members, 0)

@@ -125,7 +125,7 @@ _CONTINUATION_BITS: Final = 0x80808080
 
 
 class CorruptFrame(Exception):
-    """The bytes are not a complete, valid frame."""
+    """The bytes are not a complete, valid frame, which is the stored form of a record batch."""
 
     def __init__(self, position: int, detail: str) -> None:
         self.position = position
@@ -134,7 +134,7 @@ class CorruptFrame(Exception):
 
 
 class BatchHeader(NamedTuple):
-    """All header fields of a frame. Invariant: its positions and lengths are consistent."""
+    """The header fields of a stored record batch. Invariant: its positions and lengths are consistent."""
 
     frame_bytes: int
     """The size of the whole frame, including its tag and length."""
@@ -166,7 +166,10 @@ class BatchHeader(NamedTuple):
 
     @property
     def slot_bits(self) -> int:
-        """How many low bits of a position count control entries in the frame's Raft log."""
+        """The number of low bits that a Raft position has besides the offset, in this batch's log.
+
+        These bits number the control entries that take no offset. It is 0 if positions equal offsets.
+        """
         if self.format_and_flags & HAS_DELETE_HORIZON:
             return 0
         return self.delete_horizon_ms >> SLOT_BITS_SHIFT & SLOT_BITS_MASK
@@ -185,12 +188,12 @@ class BatchHeader(NamedTuple):
 
     @property
     def span(self) -> int:
-        """The number of offsets that the batch takes."""
+        """The number of offsets from the batch's first to its last, inclusive."""
         return self.last_offset_delta + 1
 
     @property
     def version(self) -> int:
-        """The format version."""
+        """The version of the batch's format, which also tells native records from Kafka's."""
         return self.format_and_flags & VERSION_MASK
 
     @property
@@ -205,7 +208,7 @@ class BatchHeader(NamedTuple):
 
     @property
     def has_producer(self) -> bool:
-        """Whether the producer id, epoch and sequence are set."""
+        """Whether the batch has the producer id, epoch and sequence number of an idempotent producer."""
         return bool(self.format_and_flags & HAS_PRODUCER)
 
     @property
@@ -225,7 +228,7 @@ class BatchHeader(NamedTuple):
 
 
 class ProducerFields(Protocol):
-    """The header fields that a producer sets, as RecordBatch, BatchHeader and BatchDraft have them."""
+    """The batch header fields that a producer sets. RecordBatch, BatchHeader and BatchDraft have them."""
 
     @property
     def format_and_flags(self) -> int: ...
@@ -343,7 +346,7 @@ class BatchDraft:
 
     @property
     def size_bytes(self) -> int:
-        """The size of the batch's frame."""
+        """The size that the batch will have in the log, including its header."""
         return PREFIX_BYTES + len(self.payload)
 
     @property
@@ -353,7 +356,7 @@ class BatchDraft:
 
     @property
     def has_producer(self) -> bool:
-        """Whether the producer id, epoch and sequence are set."""
+        """Whether the batch has the producer id, epoch and sequence number of an idempotent producer."""
         return bool(self.format_and_flags & HAS_PRODUCER)
 
     def with_append_time(self, append_time_ms: int) -> BatchDraft:
@@ -368,7 +371,10 @@ class BatchDraft:
     def frame(
         self, base: int, term: int, append_time_ms: int | None = None, *, slot_bits: int = 0
     ) -> bytes:
-        """Build the bytes to store at Raft position `base` in `term`, with the append time if given."""
+        """Serialize the batch for the log, at the Raft position `base` and in the Raft `term`.
+
+        If `append_time_ms` is given, it becomes the timestamp of all records.
+        """
         if append_time_ms is not None:
             return self.with_append_time(append_time_ms).frame(base, term, slot_bits=slot_bits)
         slot = self.delete_horizon_ms
@@ -411,7 +417,7 @@ class BatchDraft:
 
 
 class ProducerBatchMessage(ProducerFields, Protocol):
-    """A parsed streamlog.v1.RecordBatch."""
+    """The interface of a parsed protobuf `streamlog.v1.RecordBatch`, as a producer sends it."""
 
     @property
     def payload_crc32c(self) -> int: ...
@@ -509,7 +515,7 @@ def read_size_and_offsets(buffer: bytes, position: int) -> tuple[int, int, int]:
 
 
 def read_size_and_positions(buffer: bytes, at: int) -> tuple[int, int, int]:
-    """Return the size of the frame at `at`, and its start and end as positions in the Raft log."""
+    """Return the size of the frame at byte `at` of the buffer, and its start and end Raft positions."""
     length, base, end = read_size_and_offsets(buffer, at)
     try:
         flags, slot = _FLAGS_AND_SLOT_STRUCT.unpack_from(buffer, at)
@@ -519,7 +525,10 @@ def read_size_and_positions(buffer: bytes, at: int) -> tuple[int, int, int]:
 
 
 def drop_offsetless_frames(frames: bytes, slot_bits: int) -> bytes:
-    """Return the frames without the control frames that take no offset. This seldom needs a copy."""
+    """Return concatenated stored batches without the Raft control entries that take no offset.
+
+    The bytes are copied only if there is such an entry, which is rare.
+    """
     if not slot_bits or ((codec := compiled_frames.codec) and codec.has_only_data(frames)):
         return frames
     kept: list[bytes] = []
@@ -591,17 +600,17 @@ def check_frame(buffer: bytes, position: int, header: BatchHeader) -> None:
 
 
 def checksum_of(buffer: bytes, start: int, end: int) -> int:
-    """Return the CRC32C of buffer[start:end]. The compiled code does not copy those bytes."""
+    """Return the CRC32C of buffer[start:end]. The optional C extension computes it without a copy."""
     codec = compiled_frames.codec
     checksum: int | None = codec.checksum(buffer, start, end) if codec else None
     return google_crc32c.value(buffer[start:end]) if checksum is None else checksum
 
 
 def extend_checksum(checksum: int, frame: bytes) -> int:
-    """Return the CRC32C of the bytes that `checksum` covers, followed by a whole frame.
+    """Continue the running CRC32C `checksum` over one whole stored batch, and return the new value.
 
-    The frame's own CRC must be right. The compiled code derives the result from it, and so does not
-    read a large frame again.
+    The CRC in the batch's header must be correct. The optional C extension derives the result from that
+    CRC, and so does not read a large batch again.
     """
     codec = compiled_frames.codec
     extended: int | None = codec.extend_checksum(checksum, frame) if codec else None

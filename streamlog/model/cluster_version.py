@@ -87,6 +87,9 @@ Before it uses a feature, code checks `MetadataState.cluster_version` instead.
 
 
 def version_needed_message(what: str, needed: int, current: int) -> str:
-    """Return the message that refuses a feature. `what` names the feature in the plural."""
+    """Return an error message that says that a feature needs a higher cluster version.
+
+    `what` names the feature in the plural, such as "transactions".
+    """
     how = "upgrade all nodes, then run `streamlog cluster raise-version`"
     return f"{what} need cluster version {needed}, and the cluster has {current}: {how}"

@@ -15,9 +15,10 @@ _RECOGNIZABLE_KEY_BYTES_MIN: Final = 6
 
 
 def reference_problem(reference: str, keys: Sequence[bytes]) -> str | None:
-    """Return why an erasure's report cannot show this reference text, or None if it can.
+    """Return why the user's `reference` text for an erasure is invalid, or None if it is valid.
 
-    The result never quotes a key.
+    The reference appears in the erasure's report, so it must be one short line that reveals none of the
+    erased record keys. The result never quotes a key either.
     """
     if len(reference) > REFERENCE_LENGTH_MAX or not reference.isprintable():
         return (
@@ -32,7 +33,10 @@ def reference_problem(reference: str, keys: Sequence[bytes]) -> str | None:
 
 
 def keys_problem(keys: Sequence[bytes]) -> str | None:
-    """Return why these keys cannot be erased together, or None. The text never quotes a key."""
+    """Return why one erasure cannot take these record keys, or None. The text never quotes a key.
+
+    There must be at least one key, and their number and total size are limited.
+    """
     if not 1 <= len(keys) <= KEYS_MAX:
         return f"{len(keys):,} keys were given, but one erasure takes 1 to {KEYS_MAX:,}"
     if (size_bytes := sum(map(len, keys))) > KEY_BYTES_MAX:

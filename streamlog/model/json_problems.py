@@ -17,9 +17,9 @@ _COMMON_MISTAKES: Final = (
 
 
 def json_advice(rest: str) -> str:
-    """Return "; " and advice on a common JSON mistake, or "" if none is recognized.
+    """Return a hint about a common JSON mistake, to append to an error message, or "" if none fits.
 
-    `rest` is the text from the position at which the parser stopped.
+    The hint begins with "; ". `rest` is the text from the position at which the parser stopped.
     """
     return next((f"; {advice}" for form, advice in _COMMON_MISTAKES if re.match(form, rest)), "")
 

@@ -122,7 +122,10 @@ def _decompress_zstd(payload: bytes, bytes_max: int) -> bytes:
 
 
 def _limited_block_range(bytes_max: int) -> Iterator[int]:
-    """Yield the numbers of the allowed blocks, and raise MalformedPayload if the caller needs more."""
+    """Yield one number per compressed block that may be read, then raise MalformedPayload.
+
+    Looping over this limits the number of blocks, in proportion to `bytes_max`.
+    """
     blocks_max = BLOCKS_MAX * bytes_max // RECORDS_BYTES_MAX
     yield from range(blocks_max)
     raise MalformedPayload(f"the records are compressed in more than {blocks_max} blocks")

@@ -21,9 +21,10 @@ def topic_uuid(cluster_id: int, topic_id: int) -> bytes:
 
 
 def native_cluster_id(text: str, uuid: bytes) -> str | None:
-    """Convert a Kafka cluster id to streamlog's hexadecimal form, if it is a streamlog cluster's.
+    """Convert a Kafka cluster id to streamlog's hexadecimal form, or return None for another system.
 
-    `uuid` is the id of one of the cluster's topics, which shows whether it is. Otherwise return None.
+    `uuid` is the id of any topic of the cluster. It reveals whether the cluster runs streamlog, whose
+    topic UUIDs are derived from the cluster id.
     """
     if not re.fullmatch(r"[A-Za-z0-9_-]{22}", text):
         return None

@@ -46,7 +46,7 @@ class KafkaRecord(NamedTuple):
 
 
 def records_of(header: BatchHeader, payload: bytes) -> Iterator[Record]:
-    """Return the records of a stored batch in either format, each with its true `offset_delta`.
+    """Return the records of a stored batch, native or Kafka, each with its `offset_delta` filled in.
 
     Raises MalformedPayload.
     """
@@ -130,10 +130,10 @@ def check_kafka_records(plain: bytes, count: int) -> tuple[int, int]:
 
 
 def kafka_to_native(plain: bytes, start: int) -> tuple[bytes, int, int, int]:
-    """Convert as many validated records from `start` on as fit into one native batch.
+    """Convert validated Kafka records, from byte `start` on, until one native batch is full.
 
-    Returns the serialized RecordSet, the number of records, their largest timestamp delta, and the
-    position after them. The records are renumbered from 0.
+    Return the serialized RecordSet, the number of records, their largest timestamp delta, and the byte
+    position after them. The offset deltas are renumbered from 0.
     """
     records: list[Record] = []
     for record, end in read_kafka_records(plain, start):
@@ -145,10 +145,9 @@ def kafka_to_native(plain: bytes, start: int) -> tuple[bytes, int, int, int]:
 
 
 def native_to_kafka(serialized: bytes, header: BatchHeader | None = None) -> bytes:
-    """Convert a serialized RecordSet to Kafka's encoding.
+    """Convert a serialized native RecordSet to Kafka's record encoding. Raises MalformedPayload.
 
-    The records are numbered by their place, unless `header` is that of a sparse batch. Raises
-    MalformedPayload.
+    The offset deltas are 0, 1, 2 and so on, unless `header` says that the batch has gaps between offsets.
     """
     parts: list[bytes] = []
     records = decode_payload(serialized, CODEC_NONE, len(serialized), new_decompressor()).records

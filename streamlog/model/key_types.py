@@ -102,7 +102,7 @@ def endpoint_key_problem(certificate: bytes) -> str:
 
 
 def _signed_fields(certificate: bytes) -> list[tuple[int, bytes]]:
-    """Return the fields of the signed part, starting with the serial number."""
+    """Return the DER fields of an X.509 certificate's signed part, starting with the serial number."""
     fields = _split_der_elements(_split_der_elements(_split_der_elements(certificate)[0][1])[0][1])
     return fields[1:] if fields[0][0] == _DER_CONTEXT_TAG_0 else fields
 

@@ -10,7 +10,10 @@ LOG_LINES_MAX: Final = 20
 
 
 class LogRateLimiter:
-    """Limits one kind of log line to one per host and reason, and LOG_LINES_MAX in all, per window."""
+    """Limits how often one kind of message is logged.
+
+    Each time window allows one line per remote host and reason, and LOG_LINES_MAX lines in total.
+    """
 
     def __init__(self, monotonic_s: Callable[[], float]) -> None:
         self._monotonic_s = monotonic_s
@@ -18,7 +21,7 @@ class LogRateLimiter:
         self._window_end_s = 0.0
 
     def allows(self, host: str, reason: str) -> bool:
-        """Return whether to log this line now, and count it if so."""
+        """Return whether a line about this host and reason may be logged now, and count it if so."""
         if (now_s := self._monotonic_s()) >= self._window_end_s:
             self._logged_in_window = set()
             self._window_end_s = now_s + LOG_WINDOW_S

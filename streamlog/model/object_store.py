@@ -21,7 +21,7 @@ class ObjectMissing(StoreFailed):
 
 
 class ObjectExists(StoreFailed):
-    """An exclusive write has found that the name is taken."""
+    """A write that must not overwrite has failed, because an object of that name already exists."""
 
 
 class StoreUnavailable(StoreFailed):
@@ -29,11 +29,11 @@ class StoreUnavailable(StoreFailed):
 
 
 class ExclusiveWriteUnsupported(StoreFailed):
-    """The store cannot write an object only if its name is free. Nothing was written."""
+    """The object store lacks conditional writes that never overwrite. Nothing was written."""
 
 
 class StoredObject(NamedTuple):
-    """One entry of a listing."""
+    """One object in the result of `ObjectStore.list_objects`."""
 
     name: str
     size_bytes: int
@@ -42,7 +42,10 @@ class StoredObject(NamedTuple):
 
 
 class ObjectStore(Protocol):
-    """A store in which a completed write is durable and visible. Every method raises StoreFailed."""
+    """The interface of an object store, such as an S3 bucket or a folder.
+
+    A completed write is durable and visible to readers. Every method may raise StoreFailed.
+    """
 
     location: str
     """The store's URL or path, for messages."""
@@ -50,14 +53,12 @@ class ObjectStore(Protocol):
     async def put(self, name: str, content: bytes, *, exclusive: bool = False) -> None:
         """Write a whole object atomically.
 
-        With `exclusive`, raise ObjectExists if there is one, or ExclusiveWriteUnsupported.
+        With `exclusive`, never overwrite: raise ObjectExists if the name is taken, or
+        ExclusiveWriteUnsupported if the store cannot guarantee that.
         """
 
     async def get(self, name: str, start: int = 0, length: int | None = None) -> bytes:
-        """Return an object, or `length` bytes from `start`, or fewer if it ends before.
-
-        Raises ObjectMissing.
-        """
+        """Return a whole object, or up to `length` bytes of it from `start`. Raises ObjectMissing."""
 
     async def delete(self, name: str) -> None:
         """Remove an object if it exists."""

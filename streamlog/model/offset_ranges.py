@@ -10,12 +10,12 @@ from collections.abc import Sequence
 
 
 def contains(bounds: Sequence[int], offset: int) -> bool:
-    """Return whether the set contains the offset."""
+    """Return whether the offset is in one of the ranges in `bounds`, a list [start, end, start, ...]."""
     return bisect_right(bounds, offset) % 2 == 1
 
 
 def add(bounds: list[int], start: int, end: int) -> None:
-    """Add the offsets from `start` up to `end` to the set, in place."""
+    """Add the offsets [start, end) to the ranges in `bounds`, a list [start, end, start, ...]."""
     if start < end:
         left = bisect_left(bounds, start)
         right = bisect_right(bounds, end)
@@ -23,6 +23,6 @@ def add(bounds: list[int], start: int, end: int) -> None:
 
 
 def below(bounds: Sequence[int], end: int) -> list[int]:
-    """Return the part of the set that is below `end`."""
+    """Return the ranges in `bounds`, a list [start, end, start, ...], cut off at the offset `end`."""
     count = bisect_left(bounds, end)
     return [*bounds[:count], *[end] * (count % 2)]

@@ -7,9 +7,9 @@ PartitionId = tuple[int, int]
 
 
 def default_partitioner(key: bytes) -> int:
-    """Return the CRC-32 (IEEE) of a key. The key's partition is that number modulo their count.
+    """Return the CRC-32 (IEEE) of a record's key. That modulo the partition count is its partition.
 
-    Producers, scheduled messages and the outbox all route by it, so that a key stays in one
+    Producers, scheduled messages and the outbox all use this function, so that a key stays in one
     partition. It equals librdkafka's partitioner `consistent`.
     """
     return crc32(key)

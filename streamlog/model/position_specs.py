@@ -63,7 +63,10 @@ class PositionSpec:
 
 
 def parse_position(field: str, text: str, now_ms: int, add_zone: AddTimeZone) -> PositionSpec:
-    """Parse a position. Raises ValueError with a message that lists the accepted forms."""
+    """Parse a log position as a user writes it, such as start, end, 42, -10, -15m or 2026-01-31.
+
+    Raises ValueError with a message that lists the accepted forms.
+    """
     if text.lower() in POSITION_KEYWORDS:
         return PositionSpec(POSITION_KEYWORDS[text.lower()])
     if re.fullmatch(r"-?[0-9]{1,19}", text) and abs(int(text)) <= OFFSET_MAX:
@@ -79,9 +82,10 @@ def parse_position(field: str, text: str, now_ms: int, add_zone: AddTimeZone) ->
 
 
 def parse_time_ms(field: str, text: str, now_ms: int, add_zone: AddTimeZone) -> int:
-    """Parse a time into Unix milliseconds. A number needs a leading @, or it would be an offset.
+    """Parse a time as a user writes it, such as -15m, 2026-01-31 or @now, into Unix milliseconds.
 
-    Raises ValueError if the text is not a time, or is outside the years 1970 to 9999.
+    A Unix timestamp needs a leading @, because a bare number means an offset. Raises ValueError if the
+    text is not a time, or is outside the years 1970 to 9999.
     """
     written = text.removeprefix("@")
     found: int | None = None
@@ -119,7 +123,7 @@ class PartitionSelection:
 
 @dataclass(frozen=True, slots=True)
 class PositionRange:
-    """A range of positions. `until` is exclusive, and None means that the range has no end."""
+    """The part of a log from `start` up to but excluding `until`, which is None for an open end."""
 
     start: PositionSpec
     until: PositionSpec | None = None
@@ -128,7 +132,10 @@ class PositionRange:
 def check_offset_in_range(
     place: PositionSpec, bounds: Mapping[tuple[str, int], tuple[int, int]]
 ) -> None:
-    """Raise CommandFailed if the position is an offset that is outside all of these partitions."""
+    """Raise CommandFailed if the user asked for an offset that is outside every partition's log.
+
+    `bounds` has the start and end offset of each partition. Other kinds of position are not checked.
+    """
     if place.kind != "offset" or not bounds:
         return
     if not any(start <= place.number <= end for start, end in bounds.values()):

@@ -47,7 +47,7 @@ def has_proxy_signature(data: bytes) -> bool:
 
 
 def parse_header(data: bytes) -> ProxyHeader | None:
-    """Return the header at the start of the data, or None if all of the data is only a part of it.
+    """Parse the PROXY protocol header at the start of `data`. Return None if more bytes are needed.
 
     Raises ValueError with the reason if the data cannot begin with a valid header.
     """

@@ -32,7 +32,10 @@ def settings_for_purpose(purpose: str, *, is_known: bool) -> dict[str, str]:
 
 
 def infer_purpose(name: str, config: TopicConfig) -> str:
-    """Return a topic's purpose, inferred from its segment size if it is older than that setting."""
+    """Return whether a topic is for general use, or stores a queue or a stream.
+
+    A topic that predates the setting `purpose` is recognized by its name and segment size.
+    """
     if config.purpose != GENERAL_PURPOSE:
         return config.purpose
     if config.segment_bytes == _SEGMENT_BYTES_BY_PURPOSE[QUEUE_PURPOSE] and name.startswith(
@@ -53,6 +56,9 @@ def with_inferred_purpose(name: str, settings: Mapping[str, str]) -> dict[str, s
 
 
 def without_inferable_purpose(name: str, settings: Mapping[str, str]) -> dict[str, str]:
-    """Remove the setting `purpose` if it can be inferred, so that older releases accept the rest."""
+    """Return a topic's settings without `purpose` if the other settings imply it.
+
+    Older releases, which do not know `purpose`, can then accept the settings.
+    """
     rest = {key: text for key, text in settings.items() if key != PURPOSE}
     return rest if with_inferred_purpose(name, rest) == settings else {**settings}

@@ -33,7 +33,7 @@ the end if it is negative. None selects all words of the key.
 
 
 class ComparisonKind(IntEnum):
-    """How a condition compares the values of its subject with its operand."""
+    """How a filter condition compares a header value or a word of the key with its operand."""
 
     EQUAL = 0
     PREFIX = 1
@@ -44,7 +44,7 @@ class ComparisonKind(IntEnum):
 
 
 class FilterCondition(NamedTuple):
-    """One part of a filter, in a form that an index can look up."""
+    """One test of a record filter, on a header or a word of the key, in a form that can be indexed."""
 
     kind: ComparisonKind
     subject: FilterSubject
@@ -75,7 +75,7 @@ def check_filter(record_filter: RecordFilter) -> None:
 
 
 def passes_filter(record_filter: RecordFilter, record: Record) -> bool:
-    """Return whether the record passes the filter. A missing key counts as a key without words."""
+    """Return whether the record's key and headers match the filter. A missing key counts as empty."""
     return (
         (
             not record_filter.key_pattern
@@ -91,7 +91,11 @@ def passes_filter(record_filter: RecordFilter, record: Record) -> bool:
 
 
 def values_by_subject(record: Record) -> dict[FilterSubject, list[bytes]]:
-    """Return the record's testable values, by header name and by position of a word in its key."""
+    """Return the values of a record that a filter can test: its headers and the words of its key.
+
+    Header values are listed under the header's name. Each dot-separated word of the key is listed under
+    its index from the front and from the back, and all words are listed under None.
+    """
     words = _split_key(record.key)
     values: dict[FilterSubject, list[bytes]] = {None: words}
     for index, word in enumerate(words):
@@ -104,10 +108,10 @@ def values_by_subject(record: Record) -> dict[FilterSubject, list[bytes]]:
 def conditions_of(
     record_filter: RecordFilter,
 ) -> tuple[list[FilterCondition], list[FilterCondition]]:
-    """Return a filter's required conditions and its alternatives.
+    """Split a record filter into conditions that must all hold, and those of which one must hold.
 
-    A record that passes the filter satisfies all of the former, and one of the latter if there are
-    any. The reverse is not true, because the conditions do not capture all of a key pattern.
+    The second list may be empty. A record that meets the conditions may still fail the filter, because
+    they do not capture all of a key pattern.
     """
     parts = record_filter.key_pattern.encode().split(b".") if record_filter.key_pattern else []
     gaps = [index for index, part in enumerate(parts) if part == b"#"] or [len(parts)]
@@ -123,7 +127,7 @@ def conditions_of(
 
 
 def parse_number(value: bytes) -> float | None:
-    """Return the number that a header's value spells, or None if it is not a number."""
+    """Parse a header's value as a decimal number, or return None if it is not one."""
     return float(value) if len(value) <= NUMBER_BYTES_MAX and _DECIMAL.fullmatch(value) else None
 
 

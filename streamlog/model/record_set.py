@@ -75,12 +75,12 @@ class EncodedPayload:
 
 
 def new_compressor(level: int = ZSTD_LEVEL) -> zstandard.ZstdCompressor:
-    """Return a compressor for batches. It writes the content size into each frame's header."""
+    """Return a zstd compressor for batch payloads, which records the uncompressed size in its output."""
     return zstandard.ZstdCompressor(level=level, write_content_size=True)
 
 
 def new_decompressor() -> zstandard.ZstdDecompressor:
-    """Return a decompressor that enforces the format's limit on the window size."""
+    """Return a zstd decompressor for batch payloads, with a limited window size."""
     return zstandard.ZstdDecompressor(max_window_size=WINDOW_BYTES_MAX)
 
 
@@ -171,9 +171,10 @@ def decode_payload(
     *,
     spare_headers: int = _EXTRA_HEADERS_MAX,
 ) -> record_pb2.RecordSet:
-    """Return the records of a payload. Raises MalformedPayload.
+    """Decompress and parse a batch's payload into its records. Raises MalformedPayload.
 
-    Pass `spare_headers=0` for a payload that a native producer has just sent.
+    `spare_headers` is how many headers beyond the limit per record are tolerated in total. Pass 0 for a
+    payload that a native producer has just sent.
     """
     plain = decompress_payload(payload, codec, uncompressed_bytes, decompressor)
     try:
@@ -184,9 +185,9 @@ def decode_payload(
 
 
 def _check_record_and_header_counts(plain: bytes, spare_headers: int) -> None:
-    """Raise MalformedPayload if parsing the payload's records and headers would take gigabytes.
+    """Raise MalformedPayload if a payload has so many records or headers that parsing takes gigabytes.
 
-    Ordinary payloads cost no work per record.
+    An ordinary payload passes a quick test, without any work per record.
     """
     if len(plain) <= 2 * _UNCHECKED_MESSAGES_MAX:
         return

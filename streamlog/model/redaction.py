@@ -84,7 +84,7 @@ def redact_urls(text: str) -> str:
 def redact_and_truncate(text: str, characters_max: int) -> str:
     """Return the first `characters_max` characters of the text, with secrets redacted.
 
-    The rest of a long text is not parsed.
+    A secret that the cut divides is redacted too.
     """
     start = text[:characters_max]
     # A login is recognized by its end, so an end that was cut off is put back for the moment.
@@ -101,7 +101,10 @@ def is_secret_name(name: str) -> bool:
 
 
 def _redact_login_with_spaces(login: re.Match[str]) -> str:
-    """Redact a password that has spaces, unless the match is a URL followed by an e-mail address."""
+    """Return the replacement for a matched `://user:password@host` whose password contains spaces.
+
+    The match is returned unchanged if it looks like a URL followed by an e-mail address instead.
+    """
     password = login["password"]
     if _PORT.match(password):
         is_login = bool(login["path"]) and "/" not in password

@@ -8,8 +8,9 @@ half of the rest, and so on. The total never exceeds `limit_with_reserve(limit)`
 A user who is alone gets exactly the limit. All callers without a login count as the one user
 `ANONYMOUS`, so the reserve is never used in a cluster without logins.
 
-Replicated state machines, which know who holds what from their state, call `room`. Code that
-counts in memory uses a `SharedLimit`. docs/explanation/sharing.md lists the limits, and ADR 44 gives the reasons.
+Replicated state machines, which know who holds what from their state, call `available_to_user`.
+Code that counts in memory uses a `SharedLimit`. docs/explanation/sharing.md lists the limits, and ADR 44
+gives the reasons.
 """
 
 from __future__ import annotations
@@ -25,12 +26,12 @@ RESERVE_DIVISOR: Final = 4
 
 
 def limit_with_reserve(limit: int) -> int:
-    """Return the most that all users together can hold: the limit and its reserve."""
+    """Return the hard maximum of a limit that users share: the limit plus a reserve for light users."""
     return limit + limit // RESERVE_DIVISOR
 
 
 def available_to_user(limit: int, used: int, held: int) -> int:
-    """Return how much more a user may take now, which may be 0.
+    """Return how much more of a resource with a shared `limit` one user may take, which may be 0.
 
     `used` is what all users hold together, and `held` is this user's part of it.
     """
@@ -38,32 +39,36 @@ def available_to_user(limit: int, used: int, held: int) -> int:
 
 
 def capped_total(limit: int, holdings: Iterable[int]) -> int:
-    """Return the users' total for `room`, with each user's holding capped at the limit.
+    """Return the total that all users hold of a shared resource, counting at most `limit` per user.
 
-    Use it where a user can exceed the limit without being asked. The excess is left out, so that it
-    does not take the reserve from others.
+    Pass it to `available_to_user` where a user can exceed the limit without a check. That user's excess
+    then does not use up the reserve that is kept for others.
     """
     return sum(min(held, limit) for held in holdings)
 
 
 def limit_for_hard_maximum(maximum: int) -> int:
-    """Return the largest limit that, together with its reserve, stays within a hard maximum."""
+    """Return the largest shared limit that stays within `maximum` once its 25% reserve is added."""
     return maximum - maximum // (RESERVE_DIVISOR + 1)
 
 
 def explain_refusal(user: str, held: int) -> str:
-    """Return a clause about the user's share, for a refusal's message. It is empty for `ANONYMOUS`."""
+    """Return text to append to a "limit reached" error, which says how much the user holds.
+
+    It is empty for a caller without a login.
+    """
     if user == ANONYMOUS:
         return ""
     return f" ({user} holds {held:,}, and the reserve is kept for users who hold less)"
 
 
 class SharedLimit:
-    """Counts what each user holds of one limit.
+    """Counts each user's use of a limited resource, so that no user can take all of it.
 
     Example:
-        if not receivers.fits(user):
-            raise StreamlogError(Reason.OVERLOADED, "too many receivers" + receivers.explain(user))
+        if not receivers.may_take(user):
+            why = "too many receivers" + receivers.explain_refusal(user)
+            raise StreamlogError(Reason.OVERLOADED, why)
         with receivers.holding(user):
             await wait_for_messages()
 
@@ -76,15 +81,15 @@ class SharedLimit:
         self._held_by_user: dict[str, int] = {}
 
     def held_by(self, user: str) -> int:
-        """Return how much the user holds."""
+        """Return how much of the limited resource the user holds."""
         return self._held_by_user.get(user, 0)
 
     def holdings(self) -> Mapping[str, int]:
-        """Return how much each user holds."""
+        """Return how much of the limited resource each user holds."""
         return self._held_by_user
 
     def available_to(self, user: str) -> int:
-        """Return how much more the user may take now."""
+        """Return how much more of the limited resource the user may take now."""
         limit = self.limit
         used = self.used
         if used > limit:
@@ -117,5 +122,5 @@ class SharedLimit:
             self.release(user, amount)
 
     def explain_refusal(self, user: str) -> str:
-        """Return a clause about the user's share, to append to the message of a refusal."""
+        """Return text to append to a "limit reached" error, which says how much the user holds."""
         return explain_refusal(user, self.held_by(user))

@@ -55,7 +55,10 @@ class SortedItems(Generic[Item]):
         return self._with_key_replaced(self._key(item), [])
 
     def _locate(self, key: Any) -> tuple[int, int, int]:
-        """Return the index of the key's chunk, and the slice of that chunk that has the key, if any."""
+        """Return (chunk index, start, end) of the item with this key.
+
+        If there is no such item, start and end are equal, and say where it would be inserted.
+        """
         number = bisect_right(self._chunks, key, lo=1, key=lambda chunk: self._key(chunk[0])) - 1
         chunk = self._chunks[number]
         start = bisect_left(chunk, key, key=self._key)

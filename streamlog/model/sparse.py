@@ -20,7 +20,7 @@ from streamlog.model.record_set import MalformedPayload
 
 
 class NumberedRecord(Protocol):
-    """A record in either format."""
+    """The interface of a native or Kafka record that has an `offset_delta` within its batch."""
 
     @property
     def offset_delta(self) -> int: ...
@@ -34,8 +34,8 @@ def is_sparse(header: ProducerFields) -> bool:
 def offset_deltas(header: ProducerFields, records: Iterable[NumberedRecord]) -> Sequence[int]:
     """Return each record's distance from the batch's base offset, in ascending order.
 
-    `records` is read only if the batch is sparse. Raises MalformedPayload if its records then
-    contradict the header or are out of order.
+    `records` is read only if the batch has gaps in its offsets. Raises MalformedPayload if the records
+    then contradict the header or are out of order.
     """
     if not is_sparse(header):
         return range(header.record_count)
@@ -52,6 +52,6 @@ def offset_deltas(header: ProducerFields, records: Iterable[NumberedRecord]) -> 
 
 
 def end_of_consecutive_run(deltas: Sequence[int], start: int) -> int:
-    """Return the index after the consecutive offset deltas that begin at the index `start`."""
+    """Return the index of the first offset delta after `start` that follows a gap, or the list's end."""
     holes = deltas[start] - start
     return bisect_right(range(len(deltas)), holes, start, key=lambda index: deltas[index] - index)

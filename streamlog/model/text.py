@@ -109,9 +109,9 @@ def join_first_few(names: Sequence[str]) -> str:
 
 
 def bytes_as_json_field(field: str, value: bytes | None) -> dict[str, str | None]:
-    """Return the bytes as a JSON field with text.
+    """Return {field: text} for JSON output, with the bytes decoded as UTF-8.
 
-    Bytes that are not UTF-8 are given in base64, and a second field `FIELD_encoding` says so.
+    Other bytes are given in base64, and a second entry, `<field>_encoding`, says so.
     """
     if value is None:
         return {field: None}

@@ -26,10 +26,11 @@ def check_is_milliseconds(name: str, time_ms: int) -> None:
 
 
 def check_timestamp(timestamp_ms: int, now_ms: int) -> None:
-    """Raise ValueError if a record's timestamp is plainly in another unit.
+    """Raise ValueError if a record's timestamp is clearly in seconds, microseconds or nanoseconds.
 
-    Seconds look like January 1970, which is a date that an archive may hold. So they are refused
-    only if they are within a day of now, which leaves out just three minutes of 1970.
+    A time in seconds, read as milliseconds, falls in January 1970, and archived records may really have
+    such a date. It is therefore refused only if, read as seconds, it is within a day of now. That rules
+    out just three minutes of 1970.
     """
     if timestamp_ms >= PLAUSIBLE_UNTIL_MS or abs(timestamp_ms - now_ms // 1_000) < _DAY_S:
         check_is_milliseconds("timestamp_ms", timestamp_ms)

@@ -26,7 +26,7 @@ CHECK_ATTEMPTS_MAX: Final = 5
 async def register_schema(
     context: RegistryCallContext, request: pb.RegisterSchemaRequest
 ) -> object:
-    """Return the subject's version that has the schema. Register a new version if there is none."""
+    """Register a schema as the subject's next version, or return the version that already has it."""
     subject = request.subject
     parser = context.parser
 
@@ -57,7 +57,7 @@ async def register_schema(
 
 
 async def import_schema(context: RegistryCallContext, request: pb.ImportSchemaRequest) -> object:
-    """Add a version with the id that the caller has chosen."""
+    """Add a version to a subject under a schema id that the caller chooses, as a migration does."""
     schema_id = request.schema_id
     parser = context.parser
     for name, value, low in (("schema_id", schema_id, 1), ("version", request.version, 0)):
@@ -102,7 +102,7 @@ async def delete_versions(
 async def alter_config(
     context: RegistryCallContext, request: pb.AlterSubjectConfigRequest
 ) -> object:
-    """Change the settings of a subject, or the defaults."""
+    """Change a subject's settings, such as its compatibility level, or the registry's defaults."""
     return await context.required_leader.execute(
         partial(decisions.decide_config_change, request, context.user)
     )
@@ -113,7 +113,10 @@ async def _retry_if_outdated(
     subject: str,
     attempt: Callable[[RegistryState], Awaitable[object]],
 ) -> object:
-    """Run `attempt` under the subject's lock, and repeat it if the state changed during its check."""
+    """Run `attempt`, which checks and stores a schema, while holding the subject's lock.
+
+    Repeat it if the registry changed between the check and the commit.
+    """
     async with context.required_leader.leader_state().lock_subject(subject):
         for _ in range(CHECK_ATTEMPTS_MAX):
             with suppress(decisions.CheckOutdated):

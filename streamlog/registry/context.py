@@ -25,12 +25,12 @@ class RegistryCallContext(NamedTuple):
 
     @property
     def required_leader(self) -> RegistryCoordinator:
-        """The leading coordinator, for calls that change the registry. Such a call always has one."""
+        """The registry's leading coordinator. It is always set in a call that changes the registry."""
         assert self.leader is not None
         return self.leader
 
     async def current_state(self) -> RegistryState:
-        """Return a state that includes everything that was committed before the call."""
+        """Return the registry's state, including every change committed before this call."""
         return (
             RegistryMachine().initial()
             if self.leader is None
@@ -43,7 +43,10 @@ class RegistryCallContext(NamedTuple):
         return ANONYMOUS if self.caller is None else self.caller.user
 
     def is_allowed(self, operation: Operation, subject: str) -> bool:
-        """Return whether the caller has a permission on a subject that its request does not name."""
+        """Return whether the ACLs allow the caller this operation on the subject.
+
+        It is for subjects that the request does not name, such as the results of a listing.
+        """
         return not why_owner_denied(
             self.view, self.caller, operation, ResourceType.SUBJECT, subject
         )

@@ -33,9 +33,10 @@ def _log_failure(error: BaseException) -> None:
 
 
 class SubjectLocks:
-    """Serializes the calls that add versions to the same subject, during one term of a leader.
+    """One lock per subject, so that a registry leader adds versions to a subject one at a time.
 
-    Safety does not depend on the locks. They only keep such calls from outdating each other's checks.
+    Correctness does not depend on the locks. They only keep concurrent registrations from making each
+    other repeat their compatibility checks.
     """
 
     def __init__(self) -> None:
@@ -60,7 +61,7 @@ class RegistryCoordinator(
     """A replica of the schema registry. While it is the leader, it answers all calls."""
 
     async def current_state(self) -> RegistryState:
-        """Return a state that includes everything that was committed before the call."""
+        """Return the registry's state, including every change committed before this call."""
         return await self.read(lambda state: state)
 
     def create_leader_state(self) -> SubjectLocks:

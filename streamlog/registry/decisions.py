@@ -37,11 +37,14 @@ _SETTING_NAMES: Final = tuple(pb.SubjectConfig.DESCRIPTOR.fields_by_name)
 
 
 class CheckOutdated(Exception):
-    """The state has changed since a schema was checked against it. Nothing was stored."""
+    """The registry changed while a new schema was being checked against it. Nothing was stored."""
 
 
 class CheckInputs(NamedTuple):
-    """The parts of the registry's state that the check of a proposed schema has read."""
+    """The registry data against which a new schema is checked for compatibility.
+
+    It is compared again at the commit, to detect a change in between.
+    """
 
     source: lookups.SchemaWithReferences
     config: pb.SubjectConfig
@@ -54,7 +57,7 @@ class CheckInputs(NamedTuple):
 def collect_check_inputs(
     state: RegistryState, subject: str, schema: pb.Schema, *, imported_id: int = 0
 ) -> CheckInputs:
-    """Collect what the check of a registration or an import reads from the state.
+    """Return the subject's settings and versions, and the references, needed to check a new schema.
 
     Raises the errors of `resolve_proposed_schema`.
     """
@@ -96,7 +99,10 @@ def decide_import(
     user: str,
     state: RegistryState,
 ) -> CommandDecision[RegistryChange]:
-    """Add a version with a given schema id. If that id exists, its schema must equal `content`."""
+    """Return the records that add a version to a subject under the schema id that the caller chose.
+
+    If that id exists already, its schema must equal `content`.
+    """
     subject = request.subject
     schema_id = request.schema_id
     if collect_check_inputs(state, subject, request.schema, imported_id=schema_id) != inputs:
@@ -154,7 +160,7 @@ def decide_deletion(
 def decide_config_change(
     request: pb.AlterSubjectConfigRequest, user: str, state: RegistryState
 ) -> CommandDecision[RegistryChange]:
-    """Change the settings of a subject, or the defaults."""
+    """Return the records that change a subject's settings, or the registry's default settings."""
     subject = request.subject
     wanted = request.set
     _check_settings(request)
@@ -181,10 +187,10 @@ def decide_config_change(
 def decide_restore(
     piece: RegistrySnapshot, state: RegistryState
 ) -> CommandDecision[RegistryChange]:
-    """Add the schemas, versions and settings in a piece of a backup that the registry lacks.
+    """Return the records that add the missing schemas, versions and settings from part of a backup.
 
-    The modes of the subjects are ignored. A piece has at most one schema, with its versions. Raises
-    StreamlogError if the piece contradicts the state.
+    `piece` has at most one schema, with its versions. Subject modes such as READONLY are ignored. Raises
+    StreamlogError if the piece contradicts what the registry has.
     """
     entries = list(map(RegistrySchemaEntry.from_stored, piece.schemas))
     versions = list(map(RegistryVersionEntry.from_stored, piece.versions))
@@ -221,7 +227,7 @@ def decide_restore(
 
 
 def restore_conflict(saved: RegistrySnapshot, state: RegistryState) -> str:
-    """Return why the registry cannot take these schemas and versions of a backup, or ""."""
+    """Return how a backup's schemas or versions contradict those in the registry, or "" if none do."""
     for entry in map(RegistrySchemaEntry.from_stored, saved.schemas):
         if (present := state.schemas.get(entry.schema_id)) and present.content != entry.content:
             return f"the registry has another schema with the id {entry.schema_id}"
@@ -244,7 +250,10 @@ def check_requested_version(request: pb.RegisterSchemaRequest, inputs: CheckInpu
 
 
 def check_mode(state: RegistryState, subject: str, action: str, *allowed: pb.SubjectMode) -> None:
-    """Raise WRONG_SUBJECT_MODE unless the subject is in one of the modes that allow the action."""
+    """Raise WRONG_SUBJECT_MODE unless the subject's mode, such as READWRITE or IMPORT, is `allowed`.
+
+    `action` names the refused action in the error message.
+    """
     if (mode := state.effective_config(subject).mode) not in allowed:
         has = _mode_name(mode)
         needs = _mode_name(allowed[0])

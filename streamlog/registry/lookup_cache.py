@@ -41,7 +41,7 @@ class _CachedAnswer(Generic[AnswerT]):
 
 
 class RegistryLookupCache(Generic[KeyT, AnswerT]):
-    """A size-limited cache of the registry's answers to one kind of lookup."""
+    """A size-limited cache for one kind of query to the schema registry, such as schemas by id."""
 
     def __init__(
         self,
@@ -50,7 +50,7 @@ class RegistryLookupCache(Generic[KeyT, AnswerT]):
         bytes_max: int,
         tasks: TaskOwner,
     ) -> None:
-        """`ask` looks a key up at the registry, and raises StreamlogError if it gets no answer."""
+        """Take `ask`, which queries the registry for a key and raises StreamlogError on failure."""
         self._look_up = ask
         self._size_of = size_of
         self._free_bytes = bytes_max
@@ -64,9 +64,10 @@ class RegistryLookupCache(Generic[KeyT, AnswerT]):
     async def get(
         self, key: KeyT, satisfies: Callable[[AnswerT], bool] = lambda _: True
     ) -> AnswerT:
-        """Return a recent answer that satisfies the caller, or else the current answer.
+        """Return the cached result for the key if `satisfies` accepts it, or else query the registry.
 
-        Raises SCHEMA_REGISTRY_UNAVAILABLE if there is neither.
+        An old cached result is refreshed, but is still returned if that is slow or fails. Raises
+        SCHEMA_REGISTRY_UNAVAILABLE if there is no acceptable cached result and the query fails.
         """
         now_s = asyncio.get_running_loop().time()
         known = self._cached_answers.get(key)
@@ -92,7 +93,10 @@ class RegistryLookupCache(Generic[KeyT, AnswerT]):
         return known.answer
 
     def _start_or_join_lookup(self, key: KeyT) -> asyncio.Future[_CachedAnswer[AnswerT] | None]:
-        """Return the key's lookup in progress, or start one. Its result is None if it has failed."""
+        """Return the future of the running registry query for the key, starting one if necessary.
+
+        The future's result is None if the query fails.
+        """
         if (lookup := self._lookups_in_progress.get(key)) is None:
             lookup = asyncio.get_running_loop().create_future()
             if self._tasks.start(self._run_lookup(key, lookup), "question to the registry") is None:

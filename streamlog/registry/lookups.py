@@ -70,10 +70,10 @@ def resolve_stored_schema(state: RegistryState, schema_id: int) -> SchemaWithRef
 def resolve_proposed_schema(
     state: RegistryState, schema: pb.Schema, *, include_deleted: bool = False
 ) -> SchemaWithReferences:
-    """Validate a request's schema without parsing it, and resolve its references.
+    """Check the type, size and references of a submitted schema, and load the schemas it refers to.
 
-    With `include_deleted`, it may refer to soft-deleted versions. Raises INVALID_SCHEMA,
-    SCHEMA_TOO_LARGE or INVALID_SUBJECT_NAME.
+    The text is not parsed. With `include_deleted`, references to soft-deleted versions are allowed.
+    Raises INVALID_SCHEMA, SCHEMA_TOO_LARGE or INVALID_SUBJECT_NAME.
     """
     content = SchemaContent.from_proto(schema)
     if not content.schema_type or content.schema_type not in pb.SchemaType.values():
@@ -109,7 +109,7 @@ def resolve_proposed_schema(
 
 
 def check_size(text: str) -> None:
-    """Raise SCHEMA_TOO_LARGE if the text may not be stored."""
+    """Raise SCHEMA_TOO_LARGE if a schema's text exceeds SCHEMA_BYTES_MAX."""
     if (size_bytes := len(text.encode())) > SCHEMA_BYTES_MAX:
         raise StreamlogError(
             Reason.SCHEMA_TOO_LARGE,
@@ -119,7 +119,7 @@ def check_size(text: str) -> None:
 
 
 def invalid_schema_error(why: str) -> StreamlogError:
-    """Return the error for a schema that cannot be accepted in any subject."""
+    """Return an INVALID_SCHEMA error that gives `why` as the reason."""
     return StreamlogError(Reason.INVALID_SCHEMA, f"the schema is not valid: {why}")
 
 

@@ -33,7 +33,7 @@ _CacheKey = tuple[int, str, tuple[tuple[str, bytes], ...]]
 
 
 class CachingSchemaParser:
-    """Parses, caches and compares schemas on the node's worker. Every method raises StreamlogError."""
+    """Parses, caches and compares schemas off the event loop. Its methods raise StreamlogError."""
 
     def __init__(self, worker: ComputeWorker, tasks: TaskOwner) -> None:
         self._worker = worker
@@ -53,7 +53,10 @@ class CachingSchemaParser:
     async def canonical_content(
         self, source: SchemaWithReferences, *, normalize: bool = False
     ) -> SchemaContent:
-        """Return the form in which the schema would be stored."""
+        """Return the schema with its text in the canonical form that the registry stores.
+
+        With `normalize`, the text is normalized and the references are sorted too.
+        """
         parsed = await self.parse(source)
         original = source.content
         if normalize:
@@ -65,7 +68,10 @@ class CachingSchemaParser:
     async def schema_message(
         self, state: RegistryState, schema_id: int, *, serialized: bool
     ) -> pb.Schema:
-        """Return a stored schema for a response. Only a serialized Protobuf schema is parsed."""
+        """Return the schema with this id as a protobuf message for a response.
+
+        With `serialized`, a Protobuf schema is converted from .proto text to a serialized descriptor.
+        """
         content = state.content_of(schema_id)
         if serialized and content.schema_type == pb.SCHEMA_TYPE_PROTOBUF:
             parsed = await self.parse(lookups.resolve_stored_schema(state, schema_id))
@@ -98,9 +104,10 @@ class CachingSchemaParser:
         *,
         normalize: bool = False,
     ) -> bool:
-        """Return whether a registered schema, if it were registered now, would be stored as `content`.
+        """Return whether the stored schema with this id equals `content`, apart from formatting.
 
-        Its text may differ, because it was not normalized or because another release wrote it.
+        The stored text is reformatted first, because it may not be normalized, or another release may
+        have written it.
         """
         stored = state.content_of(schema_id)
         same_references = sorted(stored.references) == sorted(content.references)
@@ -124,9 +131,9 @@ class CachingSchemaParser:
         new: SchemaWithReferences,
         versions: Sequence[RegistryVersionEntry],
     ) -> list[str]:
-        """Return why the new schema is incompatible with these versions, which are sorted oldest first.
+        """Return the reasons why a new schema is incompatible with `versions`, given oldest first.
 
-        A flaw that only an import tolerates raises INVALID_SCHEMA.
+        Raises INVALID_SCHEMA if the schema has an invalid Avro default, which only an import accepts.
         """
         parsed = await self.parse(new)
         name = level_name(level)
@@ -173,7 +180,7 @@ class CachingSchemaParser:
         return schema
 
     async def run_job(self, work: Callable[[], ResultT]) -> ResultT:
-        """Run a job on the worker, after the earlier jobs of this parser have ended."""
+        """Run `work` off the event loop, after this parser's earlier jobs, and return its result."""
         outcomes: list[ResultT | Exception] = []
 
         async def job() -> None:
@@ -197,7 +204,7 @@ class CachingSchemaParser:
 
 
 def level_name(level: pb.CompatibilityLevel) -> str:
-    """Return a name such as "BACKWARD"."""
+    """Return the name of a compatibility level, such as "BACKWARD"."""
     return pb.CompatibilityLevel.Name(level).removeprefix("COMPATIBILITY_LEVEL_")
 
 

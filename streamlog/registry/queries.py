@@ -21,7 +21,7 @@ VERSIONS_PER_YIELD: Final = 200
 
 
 async def find_schema(context: RegistryCallContext, request: pb.FindSchemaRequest) -> object:
-    """Return the subject's version that has the schema."""
+    """Return the version of the subject whose schema equals the one in the request."""
     state = await context.current_state()
     parser = context.parser
     hidden = request.include_deleted
@@ -43,7 +43,10 @@ async def find_schema(context: RegistryCallContext, request: pb.FindSchemaReques
 async def check_compatibility(
     context: RegistryCallContext, request: pb.CheckCompatibilityRequest
 ) -> object:
-    """Compare a schema with one version, or with those that the subject's level selects."""
+    """Return the reasons why a schema is incompatible with a subject, without registering it.
+
+    It is compared with the requested version, or else as the subject's compatibility level demands.
+    """
     state = await context.current_state()
     if request.HasField("version") and request.version != lookups.LATEST_VERSION:
         versions = [lookups.version_of(state, request.subject, request.version)]
@@ -56,7 +59,7 @@ async def check_compatibility(
 
 
 async def get_schema(context: RegistryCallContext, request: pb.GetSchemaRequest) -> object:
-    """Return the schema with an id."""
+    """Return the schema that has the requested id."""
     state = await context.current_state()
     await _check_readable(context, state, request.schema_id)
     schema = await context.parser.schema_message(
@@ -68,7 +71,7 @@ async def get_schema(context: RegistryCallContext, request: pb.GetSchemaRequest)
 async def list_schema_uses(
     context: RegistryCallContext, request: pb.ListSchemaUsesRequest
 ) -> object:
-    """Return a page of the versions that have a schema."""
+    """Return a page of the subject versions that use the requested schema id."""
     state = await context.current_state()
     await _check_readable(context, state, request.schema_id)
     uses = state.versions_with_schema(request.schema_id, _parse_page_token(request.page_token))
@@ -112,7 +115,10 @@ async def get_version(context: RegistryCallContext, request: pb.GetSubjectVersio
 
 
 async def list_referrers(context: RegistryCallContext, request: pb.ListReferrersRequest) -> object:
-    """Return the ids of the schemas in use that refer to a version."""
+    """Return the ids of the schemas that refer to the requested subject version.
+
+    Schemas whose versions are all soft-deleted are left out.
+    """
     state = await context.current_state()
     response = pb.ListReferrersResponse()
     version = lookups.version_of(state, request.subject, request.version)
@@ -125,7 +131,7 @@ async def list_referrers(context: RegistryCallContext, request: pb.ListReferrers
 
 
 async def get_config(context: RegistryCallContext, request: pb.GetSubjectConfigRequest) -> object:
-    """Return the settings of a subject, or the defaults."""
+    """Return a subject's settings, such as its compatibility level, or the registry's defaults."""
     state = await context.current_state()
     return pb.GetSubjectConfigResponse(
         own=state.own_config(request.subject), effective=state.effective_config(request.subject)
@@ -135,7 +141,10 @@ async def get_config(context: RegistryCallContext, request: pb.GetSubjectConfigR
 async def _check_readable(
     context: RegistryCallContext, state: RegistryState, schema_id: int
 ) -> None:
-    """Raise unless the caller may read one of the schema's subjects. The error names none."""
+    """Raise unless the schema id exists and the caller may read at least one subject that uses it.
+
+    The error does not reveal the names of those subjects.
+    """
     if state.schemas.get(schema_id) is None:
         why = f"no schema has the id {schema_id}"
         raise StreamlogError(
@@ -167,7 +176,7 @@ async def _visible_page(
     versions: Iterable[RegistryVersionEntry],
     include_deleted: bool,
 ) -> tuple[list[pb.SubjectVersion], str]:
-    """Return the first versions that the caller may see, and a token that names the next one."""
+    """Return one page of the subject versions that the caller may see, and the next page's token."""
     page: list[pb.SubjectVersion] = []
     for count, version in enumerate(versions, start=1):
         if (include_deleted or not version.deleted) and context.is_allowed(needed, version.subject):

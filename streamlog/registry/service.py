@@ -75,7 +75,7 @@ class SchemaService(CoordinatorForwarder[RegistryCoordinator]):
             )
 
     def service(self, handlers: HandlerFactory) -> Service:
-        """Return SchemaService for the listeners."""
+        """Return the gRPC service definition, with its handlers, for the node's listeners."""
         unary = {
             name: handlers.unary_of_bytes(partial(self._forward_client_call, name))
             for name in _HANDLERS
@@ -112,13 +112,14 @@ class SchemaService(CoordinatorForwarder[RegistryCoordinator]):
         return lookups.SchemaWithReferences(content, tuple(referenced.items()))
 
     async def _call_as_node(self, name: str, **fields: object) -> Any:
-        """Call a method for the node itself, which needs no permission."""
+        """Call a registry method on behalf of this node, not of a user, so that no ACLs are checked."""
         return await self._call_registry(name, _message_class(name, "Request")(**fields), None)
 
     async def _call_registry(self, name: str, request: Message, owner: Owner | None) -> Any:
-        """Send a call to the registry's leader.
+        """Send a request to the registry's leader, and return the response.
 
-        Only a change creates the registry. Until then, a query is answered from an empty state.
+        The first change creates the registry's topic. Until then, this node answers queries itself, as
+        an empty registry would.
         """
         self._check_cluster_version()
         if name not in _CHANGE_HANDLERS and await self._coordinators.topic.find_existing() is None:
@@ -167,7 +168,10 @@ def _message_class(method: str, suffix: str) -> type[Message]:
 
 
 def _check_request(method: str, request: Any) -> None:
-    """Refuse a request that is invalid in any state, before it is forwarded or creates the topic."""
+    """Validate a request's subject name and sizes, before it is forwarded to the registry's leader.
+
+    An invalid request thus cannot cause the registry's topic to be created.
+    """
     subject = getattr(request, "subject", None)
     if subject is not None and not (subject == ALL_SUBJECTS and method.endswith("Config")):
         check_subject_name(subject)

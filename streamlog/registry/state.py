@@ -56,7 +56,7 @@ class SchemaContent(NamedTuple):
 
 
 class RegistrySchemaEntry(NamedTuple):
-    """A registered schema with its id, and the user whose share of the registry it counts against."""
+    """A registered schema with its id, and the user who is charged for its size."""
 
     schema_id: int
     content: SchemaContent
@@ -68,14 +68,14 @@ class RegistrySchemaEntry(NamedTuple):
         return cls(stored.schema_id, SchemaContent.from_proto(stored.schema), stored.user)
 
     def to_stored(self) -> StoredSchema:
-        """Return the form in which the schema is stored."""
+        """Return the schema as the protobuf message for the registry's log and snapshots."""
         return StoredSchema(
             schema_id=self.schema_id, schema=self.content.to_proto(), user=self.user
         )
 
 
 class RegistryVersionEntry(NamedTuple):
-    """One version of a subject, and the user whose share of the registry it counts against."""
+    """One version of a subject: its number, its schema's id, and the user who is charged for it."""
 
     subject: str
     number: int
@@ -104,7 +104,7 @@ class RegistryVersionEntry(NamedTuple):
         )
 
     def to_stored(self) -> StoredVersion:
-        """Return the form in which the version is stored."""
+        """Return the version as the protobuf message for the registry's log and snapshots."""
         return StoredVersion(version=self.to_proto(), user=self.user)
 
 
@@ -147,7 +147,10 @@ class RegistryState(NamedTuple):
         return entry.content
 
     def id_of(self, content: SchemaContent) -> int | None:
-        """Return the lowest id with this content. Only an import can give a content a second id."""
+        """Return the id of the schema with this type, text and references, or None.
+
+        An import can store the same schema under several ids. The lowest is then returned.
+        """
         entry = next(self.schemas_by_content.starting_at((content,)), None)
         return entry.schema_id if entry is not None and entry.content == content else None
 
@@ -196,7 +199,7 @@ Command = Callable[[RegistryState], CommandDecision[RegistryChange]]
 
 
 class RegistryMachine(StateMachine[RegistryState, Command, RegistryChange]):
-    """The state machine of `__schemas`."""
+    """The schema registry's replicated state machine, whose log is the topic `__schemas`."""
 
     def initial(self) -> RegistryState:
         return self.restore(b"")
@@ -261,12 +264,15 @@ class RegistryMachine(StateMachine[RegistryState, Command, RegistryChange]):
 
 
 def _copy_config(config: StoredConfig) -> StoredConfig:
-    """Copy a part of a message, because the part would keep the whole message in memory."""
+    """Return a standalone copy of a subject's stored settings.
+
+    The original is part of a larger protobuf message, and would keep all of that in memory.
+    """
     return StoredConfig.FromString(config.SerializeToString())
 
 
 def _links_of(entry: RegistrySchemaEntry) -> list[_ReferenceLink]:
-    """Return the schema's distinct links. It may refer to one version under several names."""
+    """Return one index entry for each subject version that the schema refers to, without duplicates."""
     links = (
         _ReferenceLink(ref.subject, ref.version, entry.schema_id)
         for ref in entry.content.references

@@ -59,7 +59,7 @@ class _PartsBySchemaId(NamedTuple):
 
 
 class _Violation(NamedTuple):
-    """Why one record is refused."""
+    """One record's failure of schema validation: its index, whether key or value, and the problem."""
 
     index_: int
     part: RecordPart
@@ -100,7 +100,10 @@ class SchemaValidator:
         )
 
     async def check_batch(self, topic: Topic, draft: BatchDraft) -> None:
-        """Raise StreamlogError unless all records of a well-formed batch may be stored."""
+        """Raise StreamlogError if a record of the batch fails the topic's schema validation.
+
+        The batch's structure must have been validated already.
+        """
         is_small = (
             draft.record_count <= ON_LOOP_RECORDS_MAX
             and draft.uncompressed_bytes <= ON_LOOP_BYTES_MAX
@@ -121,7 +124,7 @@ class SchemaValidator:
     async def find_invalid_records(
         self, topic: Topic, records: Sequence[KeyAndValue], which: str = "the record"
     ) -> dict[int, StreamlogError]:
-        """Return an error for each record that may not be stored, by the record's index."""
+        """Return an error for each record that fails the topic's schema validation, by its index."""
         is_small = len(records) <= ON_LOOP_RECORDS_MAX
         columns = await self._run_on_loop_or_worker(
             partial(_group_by_schema_id, topic, records), on_loop=is_small
@@ -166,7 +169,7 @@ class SchemaValidator:
 
 
 def _iterate_record_chunks(draft: BatchDraft) -> Iterator[Sequence[KeyAndValue]]:
-    """Return the batch's records in pieces. A batch in Kafka's format may have a million."""
+    """Yield the batch's records in chunks, since a batch in Kafka's format may have a million."""
     if draft.format_and_flags & VERSION_MASK != KAFKA_FORMAT_VERSION:
         plain = draft.payload
         if draft.codec:
@@ -184,7 +187,10 @@ def _iterate_record_chunks(draft: BatchDraft) -> Iterator[Sequence[KeyAndValue]]
 
 
 def _group_by_schema_id(topic: Topic, records: Sequence[KeyAndValue]) -> list[_PartsBySchemaId]:
-    """Group the keys, the values or both by their ids, according to the topic's settings."""
+    """Group records by the schema id at the start of their keys, and likewise of their values.
+
+    Keys or values that the topic does not validate are skipped.
+    """
     columns = []
     config = topic.config
     levels: dict[RecordPart, str] = {
@@ -225,7 +231,10 @@ def _describe_unregistered_id(subject: str, schema_id: int | None, *, has_versio
 def _check_payload_slice(
     column: _PartsBySchemaId, schema_id: int, schema: Schema, left: list[int]
 ) -> list[_Violation]:
-    """Check the payloads whose indexes are at the end of `left`, and remove those indexes."""
+    """Validate some of the remaining records against a schema, and return the violations.
+
+    Record indexes are popped from `left` until about PAYLOAD_BYTES_PER_JOB have been checked.
+    """
     violations = []
     room_bytes = PAYLOAD_BYTES_PER_JOB
     while left and room_bytes > 0:

@@ -41,13 +41,16 @@ class InvalidPayload(ValueError):
 
 
 def format_field_path(path: Iterable[str | int]) -> str:
-    """Join names with dots, and put indexes in brackets."""
+    """Format the path to a field as text, such as `items[2].price`."""
     parts = (f"[{step}]" if isinstance(step, int) else f".{step}" for step in path)
     return shorten("".join(parts).removeprefix("."))
 
 
 def shorten(text: str) -> str:
-    """Return the start and the end of a long text. The result can always be encoded as UTF-8."""
+    """Shorten a long text for an error message, by replacing its middle with an ellipsis.
+
+    The result can always be encoded as UTF-8.
+    """
     if len(text) > _SHOWN_CHARACTERS:
         half = _SHOWN_CHARACTERS // 2
         text = f"{text[:half]}…{text[-half:]}"
@@ -55,7 +58,7 @@ def shorten(text: str) -> str:
 
 
 def short_repr(value: object) -> str:
-    """Return a short form of any value, with JSON's words for null and the booleans."""
+    """Return a short `repr` of a value for an error message. It writes null, true and false as JSON."""
     if value is None or isinstance(value, bool):
         return {None: "null", True: "true", False: "false"}[value]
     if isinstance(value, int) and value.bit_length() > 256:

@@ -16,7 +16,10 @@ SCHEMA_ID_MAX: Final = 2**31 - 1
 
 
 def split_header(value: bytes) -> tuple[int, bytes] | None:
-    """Return the schema id and the payload, or None if the value does not start with a header."""
+    """Split a key or value in Confluent's wire format into its schema id and its payload.
+
+    Return None if it does not start with that format's five-byte header.
+    """
     if len(value) < HEADER_BYTES or value[0] != 0:
         return None
     schema_id = int.from_bytes(value[1:HEADER_BYTES])
@@ -24,7 +27,7 @@ def split_header(value: bytes) -> tuple[int, bytes] | None:
 
 
 def join_header(schema_id: int, payload: bytes) -> bytes:
-    """Return the payload with a header in front of it."""
+    """Return the payload behind Confluent's five-byte header, which has a zero and the schema id."""
     if not 0 <= schema_id <= SCHEMA_ID_MAX:
         raise ValueError(f"The schema id {schema_id} must be between 0 and {SCHEMA_ID_MAX}.")
     return schema_id.to_bytes(HEADER_BYTES) + payload

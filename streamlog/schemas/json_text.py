@@ -22,7 +22,10 @@ _DIGITS_MAX: Final = 400
 
 
 class InvalidJson(Exception):
-    """A text is not acceptable JSON. The message is the end of a sentence about the text."""
+    """A text is not valid JSON, or exceeds a limit.
+
+    The message has no subject, so the caller can put a name for the text in front of it.
+    """
 
 
 def loads(text: str) -> Any:
@@ -59,7 +62,7 @@ def dumps(value: Any, *, sort_keys: bool = False) -> str:
 
 
 def to_json_scalar(value: Any) -> Any:
-    """Return a string for bytes and for a float that is not finite, and any other value as it is."""
+    """Make a scalar fit for JSON: bytes become base64, and NaN and infinities become strings."""
     if type(value) is bytes:
         return base64.b64encode(value).decode()
     if type(value) is float and not math.isfinite(value):
@@ -68,7 +71,10 @@ def to_json_scalar(value: Any) -> Any:
 
 
 def as_json_text(value: Any) -> Any:
-    """Convert a date, time, decimal, UUID or bytes to the text that Avro and Protobuf decode it to."""
+    """Convert a date, time, decimal, UUID or bytes to a string for JSON, or raise TypeError.
+
+    The strings are those that decoding Avro or Protobuf gives for such values.
+    """
     if isinstance(value, date | time):
         return value.isoformat()
     if isinstance(value, Decimal | UUID):

@@ -21,15 +21,15 @@ PAYLOAD_STEPS_PER_BYTE: Final = 16
 
 
 class LimitExceeded(Exception):
-    """Work was stopped at a limit. The message is the end of a sentence that names the limit.
+    """Processing a schema or a payload was stopped, because it took too many steps or nested too deep.
 
-    It is not an `InvalidPayload`, so that code which tries one alternative after another does not
-    mistake it for a mismatch and continue.
+    The message names the limit, and has no subject, which the caller adds. This is not an
+    `InvalidPayload`, so that code that tries the branches of a union does not take it for a mismatch.
     """
 
 
 class StepBudget:
-    """Counts down the steps that a piece of work may still take."""
+    """Limits the CPU work for an untrusted schema or payload, by counting down the allowed steps."""
 
     __slots__ = ("_left", "_steps")
 
@@ -46,9 +46,9 @@ class StepBudget:
 
 
 def payload_budget(size_bytes: int, extra: int = 0) -> StepBudget:
-    """Return the budget for reading a payload.
+    """Return the budget of steps for decoding or validating a payload of this size.
 
-    It grows with the size, so a batch of many tiny payloads cannot cost much more than its bytes.
+    The budget grows with the size, so many tiny payloads cannot cost much more than one large one.
     """
     steps = PAYLOAD_STEPS_BASE + PAYLOAD_STEPS_PER_BYTE * size_bytes + extra
     return StepBudget(min(steps, PAYLOAD_STEPS_MAX))

@@ -27,7 +27,10 @@ class SchemaType(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Comparison:
-    """One direction of a compatibility check, in which a reader must read a writer's data."""
+    """The context of one backward or forward compatibility check between two schemas.
+
+    One schema, the reader, must be able to read the data of the other, the writer.
+    """
 
     is_backward: bool
     """True if the reader is the new schema, and False if the writer is."""
@@ -36,7 +39,7 @@ class Comparison:
     budget: StepBudget
 
     def old_and_new(self, reader: T, writer: T) -> tuple[T, T]:
-        """Order a part of the reader and a part of the writer by age."""
+        """Return (old, new) for matching parts of the reader's and the writer's schema."""
         return (writer, reader) if self.is_backward else (reader, writer)
 
 
@@ -56,7 +59,10 @@ class Schema(ABC):
 
     @property
     def serialized(self) -> str:
-        """The text for `format=serialized`. Only for Protobuf does it differ from `canonical`."""
+        """The schema as the registry returns it for `format=serialized`.
+
+        For Protobuf, that is a FileDescriptorProto in base64. For other formats it equals `canonical`.
+        """
         return self.canonical
 
     @cached_property

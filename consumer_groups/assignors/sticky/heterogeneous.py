@@ -32,7 +32,10 @@ def assign_heterogeneous(
     partition_counts: Mapping[TopicId, int],
     previous: Mapping[MemberId, Sequence[TopicPartition]],
 ) -> Assignment:
-    """Return a balanced, sticky assignment. The arguments are those of `Assignor.assign`."""
+    """Assign partitions to members whose subscriptions differ, evenly and with few moves.
+
+    The arguments are those of `Assignor.assign`.
+    """
     work = _AssignmentBuilder(subscribers, partition_counts)
     work.keep_previous(previous)
     work.assign_remaining()
@@ -41,7 +44,10 @@ def assign_heterogeneous(
 
 
 class _AssignmentBuilder:
-    """Computes one assignment step by step. A member is identified by its index in the join order."""
+    """Builds a sticky assignment for members with different subscriptions.
+
+    Within the class, a member is identified by its index in the join order.
+    """
 
     def __init__(
         self, subscribers: Sequence[Subscriber], partition_counts: Mapping[TopicId, int]
@@ -89,7 +95,7 @@ class _AssignmentBuilder:
                 heapq.heapreplace(least, (load + 1, member))
 
     def balance(self) -> None:
-        """Move partitions along chains until no chain improves the balance."""
+        """Pass partitions from busier to idler members, until the loads cannot get more even."""
         moved = True
         while moved:
             moved = False
@@ -117,10 +123,11 @@ class _AssignmentBuilder:
         self._load_by_member[member] += 1
 
     def _shed_one_partition(self, start: int, settled: dict[int, None]) -> bool:
-        """Move one partition along the shortest chain to a member whose load is lower by 2 or more.
+        """Relieve the member `start` of one partition, in favour of a member with at least two fewer.
 
-        If there is no such chain, return False and add to `settled` every visited member that is
-        not more heavily loaded. A chain from such a member would also extend to a chain from `start`.
+        Each member on the shortest path between the two takes one partition and passes on another. If
+        there is no such path, return False. The visited members that have no more partitions than `start`
+        cannot have such a path either, so they are added to `settled`.
         """
         goal = self._load_by_member[start] - 2
         came_by: dict[int, tuple[int, TopicId]] = {}

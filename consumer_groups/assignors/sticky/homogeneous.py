@@ -29,7 +29,10 @@ def assign_homogeneous(
     counts: Mapping[TopicId, int],
     previous: Mapping[MemberId, Sequence[TopicPartition]],
 ) -> Assignment:
-    """Return a balanced, sticky assignment of the topics in `counts` to `members`."""
+    """Assign partitions to members that all subscribe to the same topics, evenly and with few moves.
+
+    `counts` has the number of partitions of each topic.
+    """
     held, taken = _valid_previous_partitions(members, counts, previous)
     quota, larger = divmod(sum(counts.values()), len(members))
     by_size = sorted(members, key=lambda member_id: -len(held[member_id]))
@@ -74,7 +77,10 @@ def _valid_previous_partitions(
 
 
 def _release_surplus(mine: list[TopicPartition], surplus: int) -> list[TopicPartition]:
-    """Remove and return `surplus` partitions, each from the topic of which most are left."""
+    """Remove `surplus` partitions from a member's list `mine`, and return them.
+
+    Each is taken from the topic of which the member has the most partitions left.
+    """
     of_topic: dict[TopicId, list[TopicPartition]] = {}
     for partition in mine:
         of_topic.setdefault(partition.topic_id, []).append(partition)

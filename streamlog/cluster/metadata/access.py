@@ -58,10 +58,10 @@ SHOWN_CHARACTERS_MAX: Final = 600
 
 
 def alter_access(state: MetadataState, command: AlterAccess) -> CommandDecision[Record]:
-    """Decide a change to access entries, and respond with what changes.
+    """Validate a change to users, API keys, roles, ACLs or quotas, and return the record to commit.
 
-    Even a request that changes nothing produces a record. Otherwise a late retry of it could undo a
-    change that was made in between.
+    The response lists the added and removed entries. Even a request that changes nothing produces a
+    record. Otherwise a late retry of that request could undo a change that was made in between.
     """
     for what, needed in required_access_features(command.put):
         if state.cluster_version < needed:
@@ -92,7 +92,7 @@ def alter_access(state: MetadataState, command: AlterAccess) -> CommandDecision[
 
 
 def required_access_features(entries: tuple[AccessEntry, ...]) -> Iterator[tuple[str, int]]:
-    """Yield the features that these entries use, each with the cluster version that it needs."""
+    """Yield (feature name, minimum cluster version) for the features that these access entries use."""
     yield "users and ACLs", VERSION_WITH_ACLS
     used = {entry.resource_type for entry in entries if isinstance(entry, Acl)}
     yield from (
@@ -111,9 +111,10 @@ def _is_mqtt_prefix(entry: AccessEntry) -> bool:
 
 
 def _merge_credentials(entries: Mapping[str, AccessEntry], entry: AccessEntry) -> AccessEntry:
-    """Return a user with its new credentials merged into the stored ones. Other entries are unchanged.
+    """Return a `User` entry with its stored credentials added, unless it brings new ones for them.
 
-    A credential with 0 iterations deletes the stored credential of its mechanism.
+    A credential with 0 iterations deletes the stored credential of its SCRAM mechanism. An entry that is
+    not a user is returned unchanged.
     """
     if not isinstance(entry, User):
         return entry
@@ -166,7 +167,10 @@ def _put_entries(
 
 
 def _check_entry_limit(before: Mapping[str, AccessEntry], after: Mapping[str, AccessEntry]) -> None:
-    """Raise INVALID_REQUEST if the change adds entries for which there is no room."""
+    """Raise INVALID_REQUEST if a change adds access entries beyond the cluster's limit.
+
+    ACLs that deny have a higher limit.
+    """
     if len(after) <= max(ENTRIES_MAX, len(before)):
         return
     added = [entry for key, entry in after.items() if key not in before]
@@ -186,9 +190,9 @@ def _check_entry_limit(before: Mapping[str, AccessEntry], after: Mapping[str, Ac
 
 
 def _is_total_user_denial(denial: AccessEntry) -> bool:
-    """Return whether an ACL denies a stored user everything on one type of resource.
+    """Return whether an ACL denies one local user every operation on all resources of one type.
 
-    Such denials need no limit of their own, because each user can have only one for each type.
+    Such ACLs are exempt from the limit on entries, because a user can have only one for each type.
     """
     user = _user_of(denial)
     is_total = isinstance(denial, Acl) and (denial.operation, denial.name) == (Operation.ALL, ANY)
@@ -211,7 +215,7 @@ def _user_of(entry: AccessEntry) -> str:
 
 
 def check_user_exists(entries: Mapping[str, AccessEntry], name: str) -> None:
-    """Raise UNKNOWN_ACCESS_ENTRY unless `name` is an existing user, an OpenID user or ANY."""
+    """Raise UNKNOWN_ACCESS_ENTRY unless `name` is an existing user, an OpenID user or the wildcard."""
     if name != ANY and not name.startswith(OIDC_PREFIX):
         _check_exists(entries, User(name))
 

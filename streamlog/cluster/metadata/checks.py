@@ -76,7 +76,7 @@ def check_topic_name(name: str) -> None:
 
 
 def check_partition_count(wanted: int, present: int) -> None:
-    """Raise INVALID_PARTITION_COUNT unless a topic may grow from `present` to `wanted`."""
+    """Raise INVALID_PARTITION_COUNT unless a topic may grow from `present` to `wanted` partitions."""
     if not present < wanted <= PARTITIONS_PER_TOPIC_MAX:
         raise StreamlogError(
             Reason.INVALID_PARTITION_COUNT,
@@ -90,7 +90,7 @@ def check_partition_count(wanted: int, present: int) -> None:
 
 
 def check_replication_factor(wanted: int, nodes: int, hosts: int) -> None:
-    """Raise INVALID_REPLICATION_FACTOR unless `wanted` is in range for nodes on this many hosts."""
+    """Raise INVALID_REPLICATION_FACTOR if `wanted` is below 1, or above the host count or the maximum."""
     highest = min(hosts, REPLICATION_FACTOR_MAX)
     if 1 <= wanted <= highest:
         return
@@ -113,10 +113,10 @@ def apply_override_changes(
     unset: Sequence[str],
     cluster_version: int,
 ) -> tuple[tuple[tuple[str, str], ...], TopicConfig]:
-    """Apply a change to a topic's overrides, and return them and the effective settings.
+    """Set and unset a topic's configuration overrides. Return the new overrides and the `TopicConfig`.
 
-    Overrides that equal the default are dropped. Stored overrides that this release does not know
-    are kept unchanged. Raises INVALID_CONFIG.
+    Overrides that equal the default are dropped. Stored overrides that this release does not know are
+    kept unchanged. Raises INVALID_CONFIG.
     """
     for key in unset:
         if key not in TOPIC_SETTINGS and not is_declaration(key):
@@ -165,7 +165,7 @@ def apply_override_changes(
 
 
 def refuse_tiering_without_store(overrides: Mapping[str, str], node_id: int) -> None:
-    """Raise INVALID_CONFIG if `overrides` enable tiered storage. Call it on nodes without a store."""
+    """Raise INVALID_CONFIG if `overrides` enable tiered storage. Call it if there is no object store."""
     for key in (REMOTE_STORAGE, DECLARED_KEY_PREFIX + REMOTE_STORAGE):
         if key in overrides and TOPIC_SETTINGS[REMOTE_STORAGE].parse(overrides[key]):
             why = (
@@ -178,10 +178,10 @@ def refuse_tiering_without_store(overrides: Mapping[str, str], node_id: int) -> 
 
 
 def _check_settings_supported(config: TopicConfig, cluster_version: int) -> None:
-    """Raise INVALID_CONFIG if the topic has a setting that a node may not know.
+    """Raise INVALID_CONFIG if the topic has a setting that needs a higher cluster version.
 
-    Such a node would ignore it. It would delete a compacted topic's records by their age, or store
-    records without validating them.
+    A node of an older release would ignore the setting. For example, that node would delete a compacted
+    topic's records by their age, or store records without validating them.
     """
     for key, value in config.overrides().items():
         if cluster_version < (needed := _CLUSTER_VERSION_BY_SETTING.get(key, 0)):

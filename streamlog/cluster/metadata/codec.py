@@ -51,13 +51,13 @@ def decode_record(data: bytes) -> Record:
 
 
 def encode_snapshot(state: MetadataState) -> bytes:
-    """Serialize the whole state."""
+    """Serialize the complete cluster metadata as a Raft snapshot."""
     message = pb.MetadataSnapshot(format_version=SNAPSHOT_FORMAT_VERSION)
     return metadata_state_to_proto(state, message).SerializeToString(deterministic=True)
 
 
 def decode_snapshot(data: bytes) -> MetadataState:
-    """Parse a snapshot and rebuild the derived fields. Raises UnreadableMetadata."""
+    """Parse a snapshot of the cluster metadata, and rebuild its indexes. Raises UnreadableMetadata."""
     try:
         message = pb.MetadataSnapshot.FromString(data)
     except DecodeError as error:

@@ -30,9 +30,10 @@ def nodes_of_host(state: MetadataState, node: Node) -> list[Node]:
 def check_distinct_hosts(
     state: MetadataState, what: str, wanted: Iterable[NodeId], present: Collection[NodeId] = ()
 ) -> None:
-    """Raise INVALID_REQUEST if two `wanted` nodes share a host, unless both are `present` members.
+    """Raise INVALID_REQUEST if two of the `wanted` nodes run on the same host.
 
-    `what` names the members in the plural.
+    A pair is tolerated if both nodes are in `present`, the current members. `what` is the subject of the
+    error message, such as "the controllers".
     """
     for one, other in combinations(wanted, 2):
         host = state.nodes[one].host

@@ -75,7 +75,7 @@ class ProducerIdBlock:
 
 
 class MetadataMachine(StateMachine[MetadataState, Command, Record]):
-    """The metadata's implementation of replication.runtime.machine.StateMachine."""
+    """The replicated state machine of the cluster metadata. It turns commands into records to apply."""
 
     def __init__(self, bootstrap_record: BootstrapRecord) -> None:
         self._bootstrap_record = bootstrap_record

@@ -24,9 +24,10 @@ def keeps_majority(members: Collection[NodeId], unavailable: Collection[NodeId])
 
 
 def stays_available_without(partition: Partition, unavailable: Collection[NodeId]) -> bool:
-    """Return whether every voter set that may be in force keeps a majority without `unavailable`.
+    """Return whether the partition keeps a Raft majority if the `unavailable` nodes are down.
 
-    A replica that its node has lost cannot vote, even though the node is alive.
+    During a move, both the new and the earlier voters must keep a majority. A replica whose data was
+    lost cannot vote, even though its node is alive.
     """
     if not keeps_majority(partition.node_ids, unavailable):
         return False
@@ -39,14 +40,15 @@ def stays_available_without(partition: Partition, unavailable: Collection[NodeId
 def _earlier_voter_sets(
     partition: Partition, unavailable: Collection[NodeId]
 ) -> list[list[NodeId]]:
-    """Return the earlier sets of nodes that may still be the voters until the move is settled.
+    """Return the sets of nodes that may still be a partition's Raft voters while it is being moved.
 
-    One set is the leaving nodes plus the staying ones. A replica that the newest assignment added
-    can be recognised because it was placed after all others.
+    The first set is the replicas from before the move: the leaving ones and those that stay. A replica
+    that the newest assignment added is left out. It is recognised by being placed after all others.
 
-    If the leaving replicas were placed last, a move was reverted. They may then vote together with
-    as many other nodes as make up the replica count. Which ones is unknown, so the worst case is
-    assumed: those in `unavailable`. If a move had several assignments, the intermediate ones are unknown.
+    If the leaving replicas are the newest, a move was reverted. A second set then has the leaving nodes,
+    filled up to the replica count with other nodes. The metadata does not say which nodes those are, so
+    the worst case is assumed: nodes in `unavailable`. If a move had several assignments, the voters of
+    the intermediate ones are unknown.
     """
     every = (*partition.replicas, *partition.leaving)
     placed = dict(zip(every, partition.placed_offsets, strict=True))

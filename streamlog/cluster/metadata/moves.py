@@ -48,9 +48,10 @@ _UNKNOWN_OFFSET = Position(0)
 def reassign_partitions(
     state: MetadataState, command: ReassignPartitions
 ) -> CommandDecision[Record]:
-    """Accept all assignments or none, and respond with the partitions' desired placement.
+    """Validate new replica assignments of partitions, and return the record that stores them.
 
-    With `order_only`, assignments that no longer apply are skipped.
+    One invalid assignment refuses the whole command. The response has the partitions' new placement. A
+    command with `order_only` skips the assignments that would do more than reorder the replicas.
     """
     if len(command.assignments) > ASSIGNMENTS_MAX:
         raise StreamlogError(
@@ -87,7 +88,10 @@ def reassign_partitions(
 def set_replication_factor(
     state: MetadataState, command: SetReplicationFactor
 ) -> CommandDecision[Record]:
-    """Add or remove replicas of all partitions of a topic, and respond with the topic."""
+    """Return the record that adds or removes replicas of all partitions of a topic.
+
+    The response is the topic with its new placement.
+    """
     topic = find_topic(state, command.topic)
     if was_request_executed(state, command.request_id):
         return CommandDecision((), topic)
@@ -122,9 +126,10 @@ def set_replication_factor(
 
 
 def renew_replica(state: MetadataState, command: RenewReplica) -> CommandDecision[Record]:
-    """Replace a replica that its node has lost with one of a new id on the same node.
+    """Return the record that replaces a lost replica with a new one, under a new id on the same node.
 
-    Nothing is done if the partition has no other replica, desired or leaving, to copy from.
+    There is no record if the partition has no other replica to copy from, not even one that is moving
+    away.
     """
     topic = state.topics.get(command.topic_id)
     if topic is None or command.partition >= len(topic.partitions):
@@ -143,9 +148,9 @@ def renew_replica(state: MetadataState, command: RenewReplica) -> CommandDecisio
 
 
 def settle_partitions(state: MetadataState, command: SettlePartitions) -> CommandDecision[Record]:
-    """Complete the moves of the partitions that have reached their desired placement.
+    """Return the record that marks partition moves as finished, as the partitions' leaders report.
 
-    Reports about an earlier assignment are ignored.
+    A report about an earlier assignment of a partition is ignored.
     """
     settled: dict[tuple[int, int], None] = {}
     for group in command.groups:
@@ -230,7 +235,10 @@ def _check_leaving_limit(desired: Partition, assignment: Assignment) -> None:
 def _replicas_for_nodes(
     state: MetadataState, partition: Partition, nodes: Collection[NodeId]
 ) -> tuple[Replica, ...]:
-    """Return a replica for each node: its desired or leaving one if it has any, or a new one."""
+    """Return the partition's replica on each of the nodes, with a new replica where a node has none.
+
+    A replica that is being moved away is reused.
+    """
     present: dict[NodeId, Replica] = {}
     for replica in (*partition.replicas, *reversed(partition.leaving)):
         present.setdefault(replica.node_id, replica)

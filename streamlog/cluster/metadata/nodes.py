@@ -77,7 +77,10 @@ def find_node(state: MetadataState, node_id: NodeId) -> Node:
 
 
 def register_node(state: MetadataState, command: RegisterNode) -> CommandDecision[Record]:
-    """Register a new or restarted node, and respond with the node."""
+    """Validate the registration of a new or restarted node, and return the record to commit.
+
+    The response is the registered node.
+    """
     bootstrap_record = state.bootstrap_record
     if command.cluster_id not in {0, bootstrap_record.cluster_id}:
         raise StreamlogError(
@@ -171,7 +174,10 @@ def _check_registration(command: RegisterNode) -> None:
 
 
 def set_node_condition(state: MetadataState, command: SetNodeCondition) -> CommandDecision[Record]:
-    """Take a node or its host out of service or back into service, and respond with the node."""
+    """Return the records that put a node, or its whole host, in maintenance, draining or active state.
+
+    The response is the changed node.
+    """
     node = find_node(state, command.node_id)
     if was_request_executed(state, command.request_id):
         return CommandDecision((), node)
@@ -206,7 +212,7 @@ def set_node_condition(state: MetadataState, command: SetNodeCondition) -> Comma
 
 
 def _keeps_draining(node: Node, of_host: list[Node], command: SetNodeCondition) -> bool:
-    """Return whether the node is drained, and the command begins or ends its host's maintenance."""
+    """Return whether a draining node must ignore a command that begins or ends its host's maintenance."""
     conditions = (command.condition, *(each.condition for each in of_host))
     is_drained = node.condition is NodeCondition.DRAINING
     return command.whole_host and is_drained and NodeCondition.MAINTENANCE in conditions
@@ -215,7 +221,7 @@ def _keeps_draining(node: Node, of_host: list[Node], command: SetNodeCondition) 
 def _check_maintenance(
     state: MetadataState, node: Node, command: SetNodeCondition, affected_nodes: Collection[NodeId]
 ) -> None:
-    """Raise MAJORITY_AT_RISK if the metadata or a partition needs the node for its majority."""
+    """Raise MAJORITY_AT_RISK if the metadata or a partition would lose its majority without the node."""
     if command.force:
         return
     in_maintenance = (
@@ -242,7 +248,7 @@ def _check_controller_majority(
     command: SetNodeCondition,
     unavailable: Collection[NodeId],
 ) -> None:
-    """Raise MAJORITY_AT_RISK if the actual or desired controllers need the node for a majority."""
+    """Raise MAJORITY_AT_RISK if the current or planned controllers lack a majority without the node."""
     unavailable = dict.fromkeys((*unavailable, *command.lost_voters))
     for what, members in (
         ("controllers", state.controllers),
@@ -356,7 +362,7 @@ def remove_node(state: MetadataState, command: RemoveNode) -> CommandDecision[Re
 
 
 def set_controllers(state: MetadataState, command: SetControllers) -> CommandDecision[Record]:
-    """Set the nodes that should vote on the metadata."""
+    """Validate a new set of controllers, the metadata's Raft voters, and return the record to commit."""
     wanted = tuple(sorted(dict.fromkeys(command.node_ids)))
     if not 1 <= len(command.node_ids) <= CONTROLLERS_MAX or len(wanted) != len(command.node_ids):
         raise StreamlogError(
@@ -419,7 +425,10 @@ def raise_cluster_version(
 
 
 def _topic_purpose_records(state: MetadataState) -> Iterator[Record]:
-    """Yield the records that store the purpose of each existing topic of a queue or a stream."""
+    """Yield records that add the setting `purpose` to the existing topics of queues and streams.
+
+    Older cluster versions did not store that setting, but inferred it.
+    """
     for topic in state.topics.values():
         if state.purpose_of(topic) != topic.config.purpose:
             overrides = with_inferred_purpose(topic.name, dict(topic.overrides))

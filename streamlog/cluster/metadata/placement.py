@@ -62,6 +62,8 @@ class PlacementCandidate:
 
 @dataclass(slots=True)
 class _Load:
+    """A node's counts of replicas and preferred leaders, for the topic that is being placed."""
+
     candidate: PlacementCandidate
     replicas: int
     leaders: int
@@ -72,7 +74,7 @@ class _Load:
 
 
 class _NodeChooser:
-    """Chooses the nodes of one partition after another, and adds them to the nodes' loads."""
+    """Chooses the replica nodes for one new partition at a time, and tracks the load on each node."""
 
     def __init__(self, loads: dict[NodeId, _Load]) -> None:
         self._loads = loads
@@ -145,7 +147,7 @@ class _NodeChooser:
 
 
 def _shuffle_key(node_id: NodeId, turn: int) -> int:
-    """Return a number by which nodes sort in a different order in each turn."""
+    """Return a pseudo-random sort key for a node. Each value of `turn` gives the nodes another order."""
     return pow(node_id * 1_000_003 + turn * 7_919, 5, 2**31 - 1)
 
 
@@ -185,9 +187,10 @@ def place_partitions(
 def _balance_leaders(
     sets: list[list[NodeId]], leaders: list[NodeId], loads: dict[NodeId, _Load]
 ) -> None:
-    """Move leaderships until no chain of moves can pass one to a node with at least two fewer.
+    """Change `leaders`, the preferred leader of each partition, to spread leadership evenly over nodes.
 
-    `loads` has the nodes that may lead.
+    `sets` has each partition's replica nodes, and `loads` the nodes that may lead. Stop when no node can
+    pass a leadership, directly or through other nodes, to one that leads at least two fewer partitions.
     """
     led: dict[NodeId, list[int]] = {node: [] for node in loads}
     for number, leader in enumerate(leaders):
@@ -207,10 +210,10 @@ def _shed_one_leadership(
     led: dict[NodeId, list[int]],
     loads: dict[NodeId, _Load],
 ) -> bool:
-    """Move one leadership from `start` to a node that leads at least two fewer partitions.
+    """Relieve the node `start` of one leadership, in favour of a node that leads at least two fewer.
 
-    The leadership is passed along the shortest chain of shared partitions. Return False if there is no
-    such chain.
+    If the two nodes share no suitable partition, each node on the shortest path between them takes one
+    leadership and passes on another. Return False if there is no such path.
     """
     came_by: dict[NodeId, int] = {}
     queue = deque([start])

@@ -138,7 +138,7 @@ class RemoveNode:
 
 @dataclass(frozen=True, slots=True)
 class SetControllers:
-    """Command to make these nodes the voters of the metadata."""
+    """Command to choose the controllers, which are the voters of the metadata's Raft group."""
 
     node_ids: tuple[NodeId, ...]
     validate_only: bool = False
@@ -148,7 +148,7 @@ class SetControllers:
 
 @dataclass(frozen=True, slots=True)
 class RaiseClusterVersion:
-    """Command to enable the features of a newer release."""
+    """Command to raise the cluster version after an upgrade, which enables the new release's features."""
 
     version: int = 0
     """The new cluster version, or 0 for the newest that all nodes support."""
@@ -203,7 +203,7 @@ class RenewReplica:
 
 @dataclass(frozen=True, slots=True)
 class SettledGroup:
-    """The newest committed configuration of a partition's Raft group, which has only voters."""
+    """A partition leader's report of its committed Raft voters, which shows that a move has finished."""
 
     topic_id: int
     partition: int
@@ -260,7 +260,7 @@ Command = (
 
 @dataclass(frozen=True, slots=True)
 class Placed:
-    """A new partition's Raft group and replicas, with the preferred leader first."""
+    """The Raft group id and the replicas chosen for a new partition, with the preferred leader first."""
 
     group_id: GroupId
     replicas: tuple[Replica, ...]
@@ -360,7 +360,7 @@ class NodeRemoved:
 
 @dataclass(frozen=True, slots=True)
 class ControllersSet:
-    """The desired voters of the metadata were set to these nodes, in ascending order."""
+    """These nodes, in ascending order, were chosen as the controllers, the metadata's Raft voters."""
 
     node_ids: tuple[NodeId, ...]
     request_id: int = 0
@@ -385,7 +385,7 @@ class Reassignment:
 
 @dataclass(frozen=True, slots=True)
 class PartitionsReassigned:
-    """The desired placement of partitions was changed."""
+    """Partitions were assigned to new replicas. Their leaders have yet to carry out the moves."""
 
     reassignments: tuple[Reassignment, ...]
     request_id: int = 0
@@ -393,7 +393,7 @@ class PartitionsReassigned:
 
 @dataclass(frozen=True, slots=True)
 class PartitionsSettled:
-    """The Raft groups of these partitions have reached their desired placement."""
+    """The moves of these partitions have finished: their Raft voters are now the assigned replicas."""
 
     partitions: tuple[tuple[int, int], ...]
     """Pairs of a topic id and a partition number."""

@@ -49,7 +49,7 @@ _NO_LOAD = NodeLoad(0, 0)
 
 
 def undrained_nodes(state: MetadataState) -> list[Node]:
-    """Return the nodes that may hold new replicas, which are all that are not drained."""
+    """Return all nodes except those that an operator is draining. These may receive new replicas."""
     return [node for node in state.nodes.values() if node.condition is not NodeCondition.DRAINING]
 
 
@@ -91,7 +91,7 @@ class PlannedMove:
 
 
 class MovePlanner:
-    """Plans a sequence of moves. Each move takes the earlier ones into account.
+    """Plans moves of partition replicas between nodes. Each move counts the load of the earlier ones.
 
     Args:
         state: the metadata with the current placement.
@@ -110,7 +110,7 @@ class MovePlanner:
         )
 
     def plan_replacement(self, partition: Partition, gone: NodeId) -> PlannedMove | None:
-        """Plan a move that replaces the node `gone`. Return None if no node is available."""
+        """Plan to move the partition's replica off node `gone`. Return None if no node can take it."""
         named = self._state.nodes[gone].replacement if gone in self._state.nodes else NodeId(0)
         kept = [node_id for node_id in partition.node_ids if node_id != gone]
         if named and named in self._nodes_in_service and not self._shares_host(named, kept):
@@ -125,7 +125,7 @@ class MovePlanner:
         return self._apply_to_loads(PlannedMove(partition, nodes))
 
     def plan_replica_count(self, partition: Partition, count: int) -> PlannedMove | None:
-        """Plan a move to `count` replicas. Return None if there are not enough nodes."""
+        """Plan to grow or shrink a partition to `count` replicas. Return None if nodes are lacking."""
         nodes = list(partition.node_ids)
         while len(nodes) > count:
             nodes.remove(self._best_node_to_remove(partition, nodes))
@@ -137,7 +137,10 @@ class MovePlanner:
         return self._apply_to_loads(PlannedMove(partition, tuple(nodes)))
 
     def plan_balance(self, count: int) -> list[PlannedMove]:
-        """Plan at most `count` moves towards an even spread. Moving partitions are skipped."""
+        """Plan at most `count` moves that spread replicas and preferred leaders evenly over the nodes.
+
+        Partitions that are already being moved are skipped.
+        """
         fixes = chain(self._plan_host_separation(), self._plan_partner_reduction())
         return self._plan_moves(
             count,
@@ -197,7 +200,10 @@ class MovePlanner:
     # -- choice ----------------------------------------------------------------------------------
 
     def _best_additional_node(self, partition: Partition, kept: Sequence[NodeId]) -> NodeId | None:
-        """Return the least loaded node that suits one more replica besides those on `kept`, or None."""
+        """Return the least loaded node that can hold another replica of the partition, or None.
+
+        `kept` lists the nodes of the partition's other replicas.
+        """
         of_topic = self._topic_loads(partition.topic_id)
         return min(
             self._ring.suitable_nodes(kept),
@@ -211,7 +217,11 @@ class MovePlanner:
     def _relocate_if_overloaded(
         self, partition: Partition, nodes: tuple[NodeId, ...], added: NodeId
     ) -> tuple[NodeId, ...]:
-        """Return `nodes`, or a set of emptier nodes if the `added` node is too full or too far away."""
+        """Return `nodes` as the partition's planned replica nodes, or else a set of less loaded nodes.
+
+        Another set is tried if the newly `added` node is overloaded, or if the nodes are too far apart in
+        the placement ring.
+        """
         average = sum(load.replicas for load in self._loads.values()) / len(self._nodes_in_service)
         load = self._loads[added].replicas
         if (
@@ -228,7 +238,7 @@ class MovePlanner:
         return nodes
 
     def _emptiest_nodes(self, full: NodeId) -> list[NodeId]:
-        """Return the emptiest nodes of the cluster, and of the rack and the host of the node `full`."""
+        """Return the least loaded nodes of the cluster, then of the rack and host of node `full`."""
         nodes = self._state.nodes
         by_load = sorted(self._nodes_in_service, key=self._load_sort_key)
         in_rack = [each for each in by_load if nodes[each].rack == nodes[full].rack]
@@ -239,10 +249,10 @@ class MovePlanner:
     def _replica_nodes_around(
         self, partition: Partition, first: NodeId, *, keep: bool = False
     ) -> tuple[NodeId, ...]:
-        """Return a new replica set for the partition: `first` and the emptiest nodes near it.
+        """Return new replica nodes for the partition: `first` and its least loaded ring neighbours.
 
-        Return the present nodes if there are too few others. With `keep`, the nodes that already hold
-        the partition are preferred to emptier ones.
+        Return the partition's current nodes if there are too few others. With `keep`, the nodes that
+        already hold the partition are preferred to less loaded ones.
         """
         present = partition.node_ids
 
@@ -274,7 +284,10 @@ class MovePlanner:
                 yield self._apply_to_loads(PlannedMove(partition, nodes))
 
     def _plan_partner_reduction(self) -> Iterator[PlannedMove]:
-        """Yield moves that bring replicas closer in the ring, for nodes with too many partners."""
+        """Yield moves that relieve nodes that share partitions with too many other nodes.
+
+        Each move puts a partition's replicas on nodes that are closer together in the placement ring.
+        """
         if self._ring.is_small:
             return
         by_nodes: dict[tuple[NodeId, ...], list[Partition]] = {}
@@ -327,7 +340,7 @@ class MovePlanner:
         return max(nodes, key=rank)
 
     def _plan_one_replica_move(self) -> PlannedMove | None:
-        """Plan to move one replica from a full node to one that has at least two fewer."""
+        """Plan to move a replica from a heavily loaded node to one with at least two fewer replicas."""
         by_load = sorted(self._nodes_in_service, key=self._load_sort_key)
         for full in by_load[: -1 - NODES_TRIED_MAX : -1]:
             held = self._partitions_by_node.get(full, {}).values()
@@ -367,7 +380,10 @@ class MovePlanner:
     def _best_whole_partition_move(
         self, partitions: Collection[Partition], empty: NodeId
     ) -> PlannedMove | None:
-        """Return the move of a whole partition to the nodes around `empty` that helps the most."""
+        """Return the most helpful move of a whole partition to node `empty` and its ring neighbours.
+
+        Return None if no such move makes the nodes' loads more even.
+        """
         if self._ring.is_small:
             return None
         best = None
@@ -383,7 +399,7 @@ class MovePlanner:
         return best
 
     def _plan_one_leader_move(self, partitions: Collection[Partition]) -> PlannedMove | None:
-        """Plan to move one preferred leadership to a node that has at least two fewer."""
+        """Plan to change one partition's preferred leader to a node that leads at least two fewer."""
         for partition in partitions:
             leader = partition.preferred_leader
             able = [
@@ -400,10 +416,11 @@ class MovePlanner:
         return None
 
     def _moves_queues_needlessly(self, partition: Partition, to: NodeId) -> bool:
-        """Return whether making `to` the leader would move a queue coordinator without spreading them.
+        """Return whether giving a queue coordinator's partition to the node `to` would be pointless.
 
-        Messaging places each queue's topic beside its coordinator. Moving coordinators to make up
-        for those topics would send all of them, and so all queues, from one node to the next.
+        It is pointless if the coordinators are already spread evenly. Messaging places each queue's topic
+        on its coordinator's node. Moving coordinators to make up for those topics would only send all
+        coordinators, and so all queues, from one node to the next.
         """
         state = self._state
         if (
@@ -425,7 +442,10 @@ class MovePlanner:
         return used
 
     def _is_placement_no_worse(self, new: Sequence[NodeId], old: Sequence[NodeId]) -> bool:
-        """Return whether `new` is on distinct hosts, and as good as `old` in racks and ring distance."""
+        """Return whether the replica nodes `new` are placed at least as well as `old`.
+
+        They must be on distinct hosts, use as many racks, and be as close together in the placement ring.
+        """
         is_as_near = self._ring.excess_distance(new) <= self._ring.excess_distance(old)
         return (
             is_as_near
@@ -450,7 +470,7 @@ class MovePlanner:
         return loads
 
     def _apply_to_loads(self, move: PlannedMove) -> PlannedMove:
-        """Apply the move to the planned loads, and return it."""
+        """Update the nodes' planned replica and leader counts for this move, and return the move."""
         before = move.partition
         after = self._partition_after(move)
         topic_id = before.topic_id

@@ -103,7 +103,7 @@ def new_topic(record: TopicCreated, offset: Position) -> Topic:
 def topic_with_added_partitions(
     topic: Topic, placed: tuple[Placed, ...], offset: Position, user: str
 ) -> Topic:
-    """Return the topic with the partitions that the user has added."""
+    """Return a copy of the topic with the `placed` partitions appended, and counted as made by `user`."""
     more = _new_partitions(topic.topic_id, placed, len(topic.partitions), offset)
     return replace(
         topic,
@@ -125,12 +125,15 @@ def _add_created_partitions(
 
 
 def replay(state: MetadataState, record: Record, offset: Position) -> MetadataState:
-    """Return the state after a record. See StateMachine.replay."""
+    """Return the metadata that results from applying one record of the log to `state`."""
     return replay_all(state, [(offset, record)])
 
 
 def replay_all(state: MetadataState, records: Sequence[tuple[Position, Record]]) -> MetadataState:
-    """Return the state after several records. The tables of topics are copied once for all of them."""
+    """Return the metadata that results from applying several records to `state`.
+
+    The dictionaries of topics are copied only once for all records.
+    """
     if any(topics_changed_by(record) for _, record in records):
         state = replace(state, topics=dict(state.topics), topics_by_name=dict(state.topics_by_name))
     for offset, record in records:
@@ -259,7 +262,7 @@ def _with_controllers(state: MetadataState, node_ids: tuple[NodeId, ...]) -> Met
 def reassigned_partition(
     partition: Partition, replicas: tuple[Replica, ...], offset: Position
 ) -> Partition:
-    """Return the partition with `replicas` as its desired placement."""
+    """Return a copy of the partition that is assigned to `replicas`."""
     every = (*partition.replicas, *partition.leaving)
     before = dict(zip(every, partition.placed_offsets, strict=True))
     placed = tuple(before.get(replica, offset) for replica in replicas)

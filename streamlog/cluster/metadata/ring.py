@@ -4,7 +4,7 @@ A node's partners are the nodes with which it shares a partition. It pays for ea
 connections and heartbeats, and they take over its leaderships when it dies.
 
 The nodes stand in a ring in which racks and hosts alternate. The replicas of a partition are at most
-REACH places apart, so a node has at most 2 * REACH partners in a cluster of any size. Hosts and racks
+REPLICA_DISTANCE_MAX places apart, which limits a node to twice that many partners. Hosts and racks
 take priority: if no node within reach is suitable, the nearest suitable node is used.
 
 The ring is computed from the registered nodes and is not stored. A node that joins or leaves moves
@@ -24,7 +24,7 @@ REPLICA_DISTANCE_MAX: Final = 4
 
 
 class LocatedNode(Protocol):
-    """A node with its failure domains."""
+    """A node's id, rack and host, which is all that the placement ring needs to know about it."""
 
     @property
     def node_id(self) -> NodeId:
@@ -40,13 +40,15 @@ class LocatedNode(Protocol):
 
 
 class PlacementRing:
-    """Orders the nodes, and finds those that suit a partition.
+    """Orders the nodes in a ring, and finds nearby nodes for the replicas of a partition.
+
+    Keeping replicas close limits the number of nodes with which each node shares partitions.
 
     Args:
-        members: the nodes that have a place. A node keeps its place while it is dead or in
-            maintenance, so that an outage gives no node new partners.
-        tiers: the members that may get replicas. A higher tier is used only as a last resort.
-        leaving: nodes without a place that may still hold replicas.
+        members: the nodes in the ring. A node keeps its position while it is dead or in maintenance,
+            so that an outage does not change which nodes share partitions.
+        tiers: a priority for each member that may get replicas. A higher number is a last resort.
+        leaving: nodes outside the ring that may still hold replicas.
     """
 
     def __init__(
@@ -73,11 +75,14 @@ class PlacementRing:
         """Whether the ring is so small that any two nodes are near enough to share a partition."""
 
     def host_of(self, node_id: NodeId) -> str | NodeId:
-        """Return a value that is equal exactly for the nodes of one host."""
+        """Return the node's host name, or its id if it has none. Equal results mean the same host."""
         return self._hosts.get(node_id, node_id)
 
     def excess_distance(self, nodes: Iterable[NodeId]) -> int:
-        """Return by how many ring positions the most distant two of these nodes exceed `REPLICA_DISTANCE_MAX`, or 0."""
+        """Return how far the widest ring distance between these nodes exceeds the limit, or 0.
+
+        The limit is `REPLICA_DISTANCE_MAX` positions.
+        """
         places = [
             self._position_by_node[node_id]
             for node_id in nodes
@@ -92,10 +97,10 @@ class PlacementRing:
         )
 
     def suitable_nodes(self, kept: Sequence[NodeId]) -> Sequence[NodeId]:
-        """Return the nodes that are equally suitable for one more replica besides those on `kept`.
+        """Return the best candidates for a partition's next replica, given its replicas on `kept`.
 
-        They are on other hosts. They have the lowest tier, then the least used rack, and then the
-        smallest `excess_distance`.
+        Candidates are on other hosts than `kept`. The best have the lowest fallback tier, then the rack
+        with the fewest of the partition's replicas, and then the smallest `excess_distance`.
         """
         key = tuple(sorted(kept))
         if key not in self._suitable_nodes_cache:
@@ -105,9 +110,10 @@ class PlacementRing:
     def complete_replica_set(
         self, first: NodeId, count: int, rank: Callable[[NodeId], tuple[float | str, ...]]
     ) -> list[NodeId]:
-        """Return `count` nodes for a partition: `first`, then the suitable nodes of the lowest `rank`.
+        """Choose `count` replica nodes for a partition, beginning with the node `first`.
 
-        The result is shorter if there are not enough suitable nodes.
+        Each further node is the one of `suitable_nodes` with the lowest `rank`. The result is shorter if
+        there are not enough suitable nodes.
         """
         nodes = [first]
         while len(nodes) < count and (choices := self.suitable_nodes(nodes)):

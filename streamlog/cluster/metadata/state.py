@@ -55,7 +55,7 @@ class NodeCondition(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class Node:
-    """A node as it last registered."""
+    """A node's entry in the cluster metadata: its address, rack, host, identity and service state."""
 
     node_id: NodeId
     address: str
@@ -131,7 +131,7 @@ class Partition:
 
     @property
     def lost_leaving_replicas(self) -> tuple[Replica, ...]:
-        """Leaving replicas that their node has lost, and that are replaced on the same node."""
+        """The old replicas whose data was lost, and that new ones on the same nodes are replacing."""
         places = [(each.node_id, each.directory_id) for each in self.replicas]
         return tuple(each for each in self.leaving if (each.node_id, each.directory_id) in places)
 
@@ -140,11 +140,12 @@ class Partition:
         return Membership(tuple(sorted(self.replicas)), version=self.version)
 
     def initial_membership(self, replica: Replica) -> Membership | None:
-        """Return the membership, as of offset 0, with which a replica must be created.
+        """Return the Raft membership, as of offset 0, with which a node must create this replica.
 
-        An initial member starts with all initial members as voters. A later replica starts as a
-        learner, with all others as voters. Return None if the replica must not be created: it has
-        nobody to copy from, and would mistake its blank log for the partition's.
+        A replica that was placed when the partition was created starts with `initial_members` as voters.
+        A later replica starts as a learner, with all others as voters. Return None if a later replica has
+        no other replica to copy from. It must not be created, or its empty log would pass for the
+        partition's.
         """
         if self.is_initial_member(replica):
             return interned(Membership(tuple(sorted(self.initial_members))))
@@ -154,10 +155,9 @@ class Partition:
 
     @property
     def initial_members(self) -> tuple[Replica, ...]:
-        """The replicas that were placed with the partition and begin its log.
+        """The replicas with which the partition was created, or none once a move has completed.
 
-        This is empty once a move has completed. Until then, all of them are still desired or
-        leaving.
+        Until then, each of them is still in `replicas` or in `leaving`.
         """
         if not self.never_settled:
             return ()
@@ -170,11 +170,11 @@ class Partition:
         )
 
     def is_initial_member(self, replica: Replica) -> bool:
-        """Return whether the replica is one of `initial_members`, even if it is already leaving."""
+        """Return whether the replica is one of `initial_members`, even if it is being moved away."""
         return replica in self.initial_members
 
     def placed_offset(self, replica: Replica) -> Position:
-        """Return the offset of the record that placed a desired or leaving replica."""
+        """Return the offset of the metadata record that assigned this replica to its node."""
         every = (*self.replicas, *self.leaving)
         return self.placed_offsets[every.index(replica)]
 
@@ -214,7 +214,7 @@ class Topic:
 
 @dataclass(frozen=True, slots=True)
 class NodeLoad:
-    """How many replicas a node holds, and of how many it is the preferred leader."""
+    """The number of replicas on a node, and the number of partitions that prefer it as their leader."""
 
     replicas: int
     leaders: int
@@ -259,7 +259,10 @@ class MetadataState:
     """
 
     def purpose_of(self, topic: Topic) -> str:
-        """Return a topic's purpose, which marks the topics that store a queue or a stream."""
+        """Return the topic's setting `purpose`: general use, or storing a queue or a stream.
+
+        Below the cluster version that stores that setting, it is inferred from the name and settings.
+        """
         is_set = self.cluster_version >= VERSION_WITH_TOPIC_PURPOSES
         return topic.config.purpose if is_set else infer_purpose(topic.name, topic.config)
 
@@ -273,7 +276,7 @@ class MetadataState:
         return tuple(node_id for node_id in sorted(self.nodes) if node_id not in live)
 
     def partitions_on_nodes(self, *node_ids: NodeId) -> list[Partition]:
-        """Return the partitions that have a desired or leaving replica on one of the nodes."""
+        """Return the partitions with a replica on any of the nodes, even one that is being moved away."""
         return [
             partition
             for topic in self.topics.values()
@@ -286,7 +289,7 @@ class MetadataState:
 
 @lru_cache(maxsize=256)
 def config_of(overrides: tuple[tuple[str, str], ...]) -> TopicConfig:
-    """Return the settings for stored overrides. Topics with equal overrides share the result."""
+    """Return the `TopicConfig` for a topic's stored overrides. Equal overrides share one object."""
     return TopicConfig.from_stored(dict(overrides))
 
 
@@ -304,7 +307,10 @@ def initial_state(bootstrap_record: BootstrapRecord) -> MetadataState:
 def adjust_loads(
     before: Mapping[NodeId, NodeLoad], partitions: Iterable[Partition], sign: int = 1
 ) -> dict[NodeId, NodeLoad]:
-    """Return the loads with these partitions added (`sign` 1) or subtracted (`sign` -1)."""
+    """Return each node's replica and leader counts, updated for added or removed partitions.
+
+    `sign` is 1 to add the partitions to the counts in `before`, and -1 to subtract them.
+    """
     replicas: dict[NodeId, int] = {}
     leaders: dict[NodeId, int] = {}
     for partition in partitions:

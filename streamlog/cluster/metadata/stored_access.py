@@ -10,14 +10,14 @@ from streamlog.v1 import access_service_pb2 as pb
 
 
 def entries_to_proto(entries: Iterable[AccessEntry]) -> list[pb.AccessEntry]:
-    """Convert entries to messages, in the same order."""
+    """Convert access entries, such as users and ACLs, to protobuf messages in the same order."""
     return [access_entry_to_proto(entry) for entry in entries]
 
 
 def entries_from_proto(messages: Iterable[pb.AccessEntry]) -> tuple[AccessEntry, ...]:
-    """Convert messages to entries.
+    """Convert protobuf messages to access entries, such as users and ACLs.
 
-    Raises ValueError for an unknown kind of entry, because skipping it might drop a denial.
+    Raises ValueError for an unknown kind of entry, because skipping it might drop an ACL that denies.
     """
     entries = []
     for message in messages:
@@ -28,10 +28,10 @@ def entries_from_proto(messages: Iterable[pb.AccessEntry]) -> tuple[AccessEntry,
 
 
 def by_key_to_proto(entries: Mapping[str, AccessEntry]) -> list[pb.AccessEntry]:
-    """Convert a mapping of entries to messages, sorted by key."""
+    """Convert a dictionary of access entries to a list of protobuf messages, sorted by key."""
     return entries_to_proto(entries[key] for key in sorted(entries))
 
 
 def by_key_from_proto(messages: Iterable[pb.AccessEntry]) -> dict[str, AccessEntry]:
-    """Convert messages to a mapping of entries by key."""
+    """Convert protobuf messages to a dictionary of access entries, indexed by each entry's `key`."""
     return {entry.key: entry for entry in entries_from_proto(messages)}

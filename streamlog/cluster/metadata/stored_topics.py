@@ -9,7 +9,7 @@ from streamlog.cluster.v1 import metadata_pb2 as pb
 
 
 def topic_from_proto(message: pb.TopicSnapshot) -> Topic:
-    """Convert a message to a topic, whose `config` has the settings that this release knows."""
+    """Convert a protobuf message to a `Topic`. Its `config` omits settings unknown to this release."""
     overrides = tuple((each.key, each.value) for each in message.overrides)
     return Topic(
         message.topic_id,

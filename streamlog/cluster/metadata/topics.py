@@ -74,7 +74,10 @@ def find_topic(state: MetadataState, name: str, request_id: int = 0) -> Topic:
 
 
 def create_topic(state: MetadataState, command: CreateTopic) -> CommandDecision[Record]:
-    """Decide the creation of a topic, and respond with the topic."""
+    """Validate a new topic, place its partitions, and return the record to commit.
+
+    The response is the new topic.
+    """
     check_topic_name(command.name)
     present = state.topics_by_name.get(command.name)
     if present is not None:
@@ -112,7 +115,10 @@ def create_topic(state: MetadataState, command: CreateTopic) -> CommandDecision[
 
 
 def alter_topic(state: MetadataState, command: AlterTopic) -> CommandDecision[Record]:
-    """Decide a change of settings, and respond with the altered topic."""
+    """Validate a change of a topic's settings, and return the record to commit.
+
+    The response is the altered topic.
+    """
     topic = find_topic(state, command.name, command.request_id)
     if was_request_executed(state, command.request_id):
         return CommandDecision((), topic)
@@ -133,7 +139,10 @@ def alter_topic(state: MetadataState, command: AlterTopic) -> CommandDecision[Re
 
 
 def add_partitions(state: MetadataState, command: AddPartitions) -> CommandDecision[Record]:
-    """Decide the addition of partitions, and respond with the grown topic."""
+    """Validate and place additional partitions of a topic, and return the record to commit.
+
+    The response is the grown topic.
+    """
     topic = find_topic(state, command.name, command.request_id)
     if was_request_executed(state, command.request_id):
         return CommandDecision((), topic)
@@ -151,7 +160,7 @@ def add_partitions(state: MetadataState, command: AddPartitions) -> CommandDecis
 
 
 def delete_topic(state: MetadataState, command: DeleteTopic) -> CommandDecision[Record]:
-    """Decide the deletion of a topic. The response is None."""
+    """Return the record that deletes a topic. The command has no response."""
     if was_request_executed(state, command.request_id):
         return CommandDecision((), None)
     topic = find_topic(state, command.name)
@@ -164,7 +173,10 @@ def delete_topic(state: MetadataState, command: DeleteTopic) -> CommandDecision[
 
 
 def _check_room_for_topic(state: MetadataState, user: str) -> None:
-    """Raise INVALID_REQUEST unless the user may create a topic; see `streamlog.model.shares`."""
+    """Raise INVALID_REQUEST if the cluster's topic limit is reached and the user has no reserve left.
+
+    `streamlog.model.shares` explains the reserve.
+    """
     if (used := len(state.topics)) < TOPICS_MAX:
         return
     held = sum(topic.creator == user for topic in state.topics.values()) if user else used

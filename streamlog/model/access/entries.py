@@ -41,12 +41,12 @@ class ResourceType(IntEnum):
 
     @property
     def noun(self) -> str:
-        """The type's name in a sentence."""
+        """The resource type as it is written in a message, such as "transactional id"."""
         return self.name.lower().replace("_", " ").replace("mqtt", "MQTT")
 
     @property
     def with_article(self) -> str:
-        """The type's name after "a" or "an"."""
+        """The resource type with its indefinite article, such as "a topic" or "an exchange"."""
         return f"{'an' if self.name in ('EXCHANGE', 'MQTT_TOPIC') else 'a'} {self.noun}"
 
 
@@ -92,7 +92,7 @@ KAFKA_RESOURCE_TYPES: Final = (*ORIGINAL_RESOURCE_TYPES, ResourceType.TRANSACTIO
 
 
 def principal_of(text: str) -> str:
-    """Return the principal as ACLs spell it, with the prefix of a user or a role."""
+    """Return `text` as an ACL principal, which begins with "User:" or "Role:". A bare name is a user."""
     for kind in (USER_PREFIX, ROLE_PREFIX):
         if text.lower().startswith(kind.lower()):
             return kind + text[len(kind) :]
@@ -199,7 +199,7 @@ class Quota:
 
     @property
     def rates(self) -> Mapping[str, int]:
-        """The rates, by field name."""
+        """The quota's rate limits by field name, such as {"calls_per_second": 100, ...}."""
         return {name: getattr(self, name) for name in self.__match_args__[1:]}
 
     def __str__(self) -> str:
@@ -221,7 +221,10 @@ class AccessDecision:
 
 
 def new_api_key(user: str, random: bytes) -> tuple[ApiKey, str]:
-    """Return a new key and its token. `random` must be API_KEY_RANDOM_BYTES unguessable bytes."""
+    """Return a new API key for the user, and its secret token.
+
+    `random` must be API_KEY_RANDOM_BYTES unguessable bytes.
+    """
     key_id = random[:8].hex()
     token = f"{API_KEY_PREFIX}{key_id}_{random[8:].hex()}"
     return ApiKey(key_id, user, token_hash(token)), token

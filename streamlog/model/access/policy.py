@@ -68,7 +68,11 @@ class _AclIndex:
             self._denials.append(acl)
 
     def matching(self, name: str, prefixed: bool) -> Iterator[Acl]:
-        """Yield the ACLs that apply to a name, or with `prefixed` to the names that begin with it."""
+        """Yield the ACLs that apply to the resource `name`.
+
+        With `prefixed`, `name` stands for all resources that begin with it. Yield the ACLs that cover all
+        of those, and the denials that cover any.
+        """
         if prefixed:
             yield from (acl for acl in self._denials if acl.name.startswith(name))
         else:
@@ -119,12 +123,15 @@ class AccessPolicy:
         return sorted({*self._roles.get(user, ()), *provider_roles})
 
     def principals_of(self, user: str, given_roles: Iterable[str] = ()) -> list[str]:
-        """Return every principal by which an ACL can refer to the user, starting with its name."""
+        """Return the ACL principals that match a user: the user itself, its roles, and "User:*"."""
         roles = self.roles_of(user, given_roles)
         return [USER_PREFIX + user, *(ROLE_PREFIX + role for role in roles), USER_PREFIX + ANY]
 
     def all_principal_sets(self) -> Iterator[list[str]]:
-        """Yield the principals of each user and role that an ACL or a role membership names."""
+        """Yield a list of matching principals for each user or role named in an ACL or a role membership.
+
+        A user's list is that of `principals_of`. A role's list has only the role.
+        """
         named = {principal for principal, _ in self._acls} | {
             USER_PREFIX + user for user in self._roles
         }

@@ -16,7 +16,7 @@ from streamlog.model.access.entries import Operation, ResourceType
 
 
 class AllowedCallers(Enum):
-    """The kind of caller that a method accepts."""
+    """Who may call an API method: anybody, logged-in users, or only the cluster's nodes."""
 
     ANYBODY = "anybody"
     USERS = "users"
@@ -51,7 +51,7 @@ class RequiredPermission:
 
 @dataclass(frozen=True, slots=True)
 class AccessRule:
-    """The access rule of one method."""
+    """What an API method requires of its caller, and the quota that a call counts toward."""
 
     permissions: tuple[RequiredPermission, ...] = ()
     """The permissions without which the call is refused, or the stream is ended."""
@@ -222,7 +222,7 @@ RULES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
         # Whoever may write with an id can abort its transaction anyway, by taking the id over.
         "AbortTransaction": _change_rule(_transactions(Operation.WRITE, "transactional_id")),
     },
-    # The core applies MESSAGING_RIGHTS to the changes of its catalog, and counts and audits them.
+    # The core applies MESSAGING_PERMISSIONS to changes of its catalog, and counts and audits them.
     "streamlog.v1.MessagingService": {
         "DescribeMessaging": _DESCRIBE_CLUSTER,
         "ListVirtualHosts": _DESCRIBE_CLUSTER,
@@ -318,9 +318,9 @@ RULES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
 
 @dataclass(frozen=True, slots=True)
 class Delegation:
-    """Work that the cluster does later on a user's behalf.
+    """The permissions needed for work that the cluster does later on a user's behalf.
 
-    The work waits while its owner lacks a permission.
+    An example is storing a scheduled message. The work waits while its owner lacks a permission.
     """
 
     owner: str

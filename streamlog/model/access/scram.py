@@ -37,8 +37,9 @@ _NO_CHANNEL_BINDING = b"n,,"
 
 
 class ScramFailed(Exception):
-    """The other side's message is malformed, or its proof is wrong. The text never quotes the
-    message.
+    """A SCRAM login failed, because the peer's message is malformed or its proof is wrong.
+
+    The error's text never quotes the peer's message.
     """
 
 
@@ -99,7 +100,7 @@ class ScramServer:
         """The user name that the client claims. It is unverified until `final_message` returns."""
 
     def first_message(self, credential: ScramCredential, random: bytes) -> bytes:
-        """Return the server-first-message."""
+        """Return SCRAM's server-first-message, which gives the client the nonce, salt and iterations."""
         self._credential, self._nonce = credential, self._client_nonce + b64encode(random)
         salt = b64encode(credential.salt)
         message = b"r=%b,s=%b,i=%d" % (self._nonce, salt, credential.iterations)
@@ -147,7 +148,7 @@ class ScramClient:
         return b64decode(salt), iterations
 
     def final_message(self, salted: bytes) -> bytes:
-        """Return the client-final-message."""
+        """Return SCRAM's client-final-message, which proves that the client knows the salted password."""
         signed = b"c=%b,r=%b" % (b64encode(_NO_CHANNEL_BINDING), self._nonce)
         transcript = self._transcript + b"," + signed
         client_key, stored_key, server_key = _derive_keys(self._digest, salted)

@@ -26,7 +26,7 @@ _RESOURCE: Final = re.compile(r"[a-zA-Z]+://[^/]+.*")
 
 @dataclass(frozen=True, slots=True)
 class SharedAccessSignature:
-    """A signature that names an API key. It has not been verified."""
+    """A parsed but unverified Service Bus token, which claims to be signed with a certain API key."""
 
     key_id: str
     resource: str
@@ -43,12 +43,18 @@ class SharedAccessSignature:
 
 
 def parse_token_fields(token: str) -> dict[str, str]:
-    """Return the fields of a token, which are still URL-encoded. Other text has none."""
+    """Return the fields sr, sig, se and skn of a shared access signature token, still URL-encoded.
+
+    Text that is no such token gives an empty result.
+    """
     return dict(_FIELD.findall(token))
 
 
 def parse_signature(fields: dict[str, str]) -> SharedAccessSignature | None:
-    """Return the signature, or None if it names no key by its id. Raises StreamlogError."""
+    """Build a shared access signature from a token's fields. Raises StreamlogError if they are invalid.
+
+    Return None if the field `skn` is not an API key id.
+    """
     resource, digest, expiry, key_id = (fields.get(each, "") for each in ("sr", "sig", "se", "skn"))
     if not re.fullmatch(KEY_ID_PATTERN, key_id):
         return None

@@ -39,13 +39,13 @@ Levels = tuple[str, ...]
 
 
 class _LevelPrefix(str):
-    """The last level of a prefix. It matches every level that begins with this text."""
+    """The incomplete last level of an MQTT topic prefix. It matches every level that begins with it."""
 
     __slots__ = ()
 
 
 def levels_of(name: str, *, prefixed: bool = False) -> Levels:
-    """Return a name's virtual host, followed by the levels of its filter."""
+    """Split the name of an MQTT ACL, `[VHOST:]a/b/c`, into the virtual host and the topic levels."""
     if name == ANY:
         return ("#",)
     if prefixed:
@@ -78,7 +78,10 @@ def acl_name_of_routing_key(vhost: str, key: str) -> str:
 
 
 def acl_name_of_binding_key(vhost: str, pattern: str) -> str:
-    """Return the ACL name of the narrowest MQTT filter that matches all that a binding key matches."""
+    """Convert an AMQP binding key to the MQTT topic filter against which ACLs are checked.
+
+    The result is the narrowest filter that matches everything that the binding key matches.
+    """
     words = pattern.split(".")
     before = list(takewhile("#".__ne__, words))
     levels = ["+" if word == "*" else word and topic_of_key(word) for word in before]
@@ -109,7 +112,10 @@ def acl_warnings(acl: Acl) -> Iterator[str]:
 
 
 def _intended_name(name: str) -> str:
-    """Translate a name that looks like a NATS subject or a routing key. Return others unchanged."""
+    """Return the MQTT filter that an ACL's author probably meant, such as `a/b/#` for `a.b.>`.
+
+    A name that does not look like a NATS subject or a routing key is returned unchanged.
+    """
     text = "/".join(levels_of(name)[1:])
     levels = text.split("/" if "/" in text else ".")
     if levels[-1] == ">":
@@ -150,7 +156,7 @@ def overlaps(first: Levels, second: Levels) -> bool:
 
 
 class MqttAclIndex:
-    """The ACLs of one principal on MQTT topics, indexed by their levels before any placeholder."""
+    """One principal's ACLs on MQTT topics, indexed by the levels before a wildcard or `{user}`."""
 
     def __init__(self) -> None:
         self._by_literal_prefix: dict[Levels, list[tuple[Levels, Acl]]] = {}
@@ -158,7 +164,7 @@ class MqttAclIndex:
         self._denials: list[tuple[Levels, Acl]] = []
 
     def add(self, acl: Acl) -> None:
-        """Index one more ACL."""
+        """Add an ACL on MQTT topics to the index."""
         levels = levels_of(acl.name, prefixed=acl.prefixed)
         start = tuple(
             takewhile(
@@ -171,7 +177,10 @@ class MqttAclIndex:
             self._denials.append((levels, acl))
 
     def matching(self, requested_levels: Levels, user: str) -> Iterator[Acl]:
-        """Yield the ACLs that apply to a user's request."""
+        """Yield the ACLs that apply when `user` asks for an MQTT topic or filter.
+
+        An ACL that allows must cover all requested topics. An ACL that denies applies if it covers any.
+        """
         found = [
             each
             for n in self._prefix_lengths

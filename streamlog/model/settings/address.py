@@ -124,7 +124,7 @@ class ListenerConfig:
 
     @property
     def api(self) -> str:
-        """The protocol without its transport, such as KAFKA or MQTT."""
+        """The listener's API, such as Kafka or MQTT, regardless of whether it uses TLS or WebSocket."""
         return PROTOCOLS[self.protocol].api.name
 
     def __str__(self) -> str:

@@ -33,7 +33,7 @@ class HostNameSetting(Setting[str]):
 
 @dataclass(frozen=True, slots=True)
 class ProcessesSetting(Setting[str]):
-    """A setting that holds a number of processes, or AUTO."""
+    """A setting that holds the number of node processes to run on a host, or "auto"."""
 
     @property
     def allowed_values(self) -> str:
@@ -72,5 +72,5 @@ class NodeIdsSetting(Setting[tuple[int, ...]]):
 
 
 def default_node_ids(first: int, count: int) -> list[int]:
-    """Return the ids of a host's nodes, such as 2, 1002 and 2002."""
+    """Return default ids for `count` nodes that run on one host, such as 2, 1002 and 2002."""
     return [first + index * NODE_ID_STEP for index in range(count)]

@@ -178,7 +178,10 @@ KAFKA_SETTING_NAMES: Final = (
 
 
 def native_keys_of(name: str) -> tuple[str, ...]:
-    """Return the native keys that a setting changes. Raises StreamlogError(INVALID_CONFIG)."""
+    """Return the keys of streamlog's own topic settings that a Kafka topic setting maps to.
+
+    Raises StreamlogError(INVALID_CONFIG) if the name is unknown.
+    """
     if name not in KAFKA_SETTING_NAMES:
         raise unknown_key_error(name, KAFKA_SETTING_NAMES, "a topic")
     if name == _TIMESTAMP_DIFFERENCE:
@@ -187,7 +190,7 @@ def native_keys_of(name: str) -> tuple[str, ...]:
 
 
 def from_kafka(values: Mapping[str, str | None], replication_factor: int) -> dict[str, str]:
-    """Return the native overrides for these settings.
+    """Convert Kafka topic settings to overrides of streamlog's own topic settings.
 
     Raises StreamlogError(INVALID_CONFIG), with Kafka's name, for the first value that is refused.
     """
@@ -204,7 +207,7 @@ def from_kafka(values: Mapping[str, str | None], replication_factor: int) -> dic
 
 
 def declaration_overrides(values: Mapping[str, str | None]) -> dict[str, str]:
-    """Return the `kafka.NAME` overrides that store these settings as they were declared.
+    """Return topic overrides with the keys `kafka.NAME`, which remember what a Kafka client has set.
 
     Raises StreamlogError(INVALID_CONFIG).
     """
@@ -215,7 +218,10 @@ def declaration_overrides(values: Mapping[str, str | None]) -> dict[str, str]:
 
 
 def derived_overrides(overrides: Mapping[str, str], names: Iterable[str]) -> dict[str, str]:
-    """Return the native overrides for each of `names` that has a Kafka declaration in `overrides`."""
+    """Return an override of each setting in `names` that a Kafka client has set as `kafka.NAME`.
+
+    A number above streamlog's maximum becomes unlimited, or else that maximum.
+    """
     native = {}
     for name in names:
         if (text := overrides.get(DECLARED_KEY_PREFIX + name)) is not None:
@@ -227,7 +233,7 @@ def derived_overrides(overrides: Mapping[str, str], names: Iterable[str]) -> dic
 
 
 def is_declaration(key: str) -> bool:
-    """Return whether an override's key has the form `kafka.NAME`, which stores a declared value."""
+    """Return whether a topic override's key is `kafka.NAME`, which remembers a Kafka client's value."""
     return (
         key.startswith(DECLARED_KEY_PREFIX)
         and key.removeprefix(DECLARED_KEY_PREFIX) in KAFKA_SETTING_NAMES
@@ -242,14 +248,17 @@ def check_declaration(key: str, text: str) -> None:
 
 
 def is_ignored(name: str, text: str) -> bool:
-    """Return whether an accepted Kafka setting asks for behaviour that streamlog does not have."""
+    """Return whether this value of a Kafka topic setting is accepted but has no effect in streamlog."""
     if name in _WITHOUT_EFFECT and name not in _ALWAYS_SATISFIED:
         return _parse_kafka_value(name, text)[0] != _default_of(name)
     return name == "compression.type" and text in _PASS_THROUGH_CODECS
 
 
 def to_kafka(config: TopicConfig, replication_factor: int) -> dict[str, str]:
-    """Return a topic's effective settings by Kafka's names, without regard to what was declared."""
+    """Return a topic's effective settings under Kafka's names and in Kafka's notation.
+
+    The values in `kafka.NAME` overrides, which remember what Kafka clients have set, are not used.
+    """
     values = {
         name: _default_of(name) for name in _WITHOUT_EFFECT if name not in _REMOVED_IN_KAFKA_4
     }
@@ -268,9 +277,9 @@ def to_kafka(config: TopicConfig, replication_factor: int) -> dict[str, str]:
 def declared_values(
     overrides: Iterable[tuple[str, str]], config: TopicConfig, replication_factor: int
 ) -> dict[str, str]:
-    """Return the values that Kafka clients declared for a topic, by Kafka's names.
+    """Return the topic settings that Kafka clients have set, with their original names and values.
 
-    A value that a native change has since replaced is left out.
+    A value is left out if the matching streamlog setting has been changed since.
     """
     values = {}
     for key, text in overrides:
@@ -293,7 +302,10 @@ def _default_of(name: str) -> str:
 
 
 def _parse_kafka_value(name: str, raw_text: str | None) -> tuple[str, str]:
-    """Return the value as Kafka would describe it, and the native value, if the setting has one."""
+    """Validate the value of a Kafka topic setting. Return its normalized text and streamlog's value.
+
+    The second text is empty if the setting maps to none of streamlog's own.
+    """
     keys = native_keys_of(name)
     if raw_text is None:
         raise invalid_value_error(name, "null", "give a value, or leave the setting out")

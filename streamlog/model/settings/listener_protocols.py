@@ -13,7 +13,7 @@ from typing import Final
 
 @dataclass(frozen=True, slots=True)
 class WebSocketRules:
-    """How an API is carried on WebSocket."""
+    """The conventions for running a client protocol over WebSocket: subprotocols, port and path."""
 
     subprotocols: tuple[str, ...]
     """The names that a client may offer, with the preferred one first."""
@@ -27,7 +27,7 @@ class WebSocketRules:
 
 @dataclass(frozen=True, slots=True)
 class ClientApi:
-    """A wire protocol for clients, whatever transport carries it."""
+    """A client protocol, such as Kafka or MQTT, apart from its transport (TCP, TLS or WebSocket)."""
 
     name: str
     clients_label: str
@@ -39,7 +39,7 @@ class ClientApi:
 
 @dataclass(frozen=True, slots=True)
 class ListenerProtocol:
-    """An API on one transport."""
+    """What a listener speaks: a client protocol with its transport, such as MQTT over TLS."""
 
     api: ClientApi
     websocket: WebSocketRules | None = None
@@ -49,14 +49,14 @@ class ListenerProtocol:
 
     @property
     def name(self) -> str:
-        """The name in the setting `listeners`."""
+        """The protocol's name as written in the setting `listeners`, such as "mqtt-tls"."""
         if self.websocket:
             return f"{self.api.name}-{self.scheme}{'-mtls' if self.is_mutual else ''}"
         return self.api.name + ("-mtls" if self.is_mutual else "-tls" if self.has_tls else "")
 
     @property
     def scheme(self) -> str:
-        """The scheme of the URLs with which the clients of a messaging protocol connect."""
+        """The URL scheme with which clients connect to this protocol, such as "mqtts" or "ws"."""
         if self.api.name == "nats" and self.has_tls and not self.websocket:
             return "tls"
         if self.api.name == "servicebus":

@@ -17,7 +17,10 @@ from streamlog.model.settings.setting import field_name_of
 
 @dataclass(frozen=True, slots=True)
 class SettingsChange:
-    """The outcome of applying new settings. Each mapping holds the new values as text, by key."""
+    """The outcome of reloading a node's settings: which took effect, and which need a restart.
+
+    Each mapping holds the new values as text, by key.
+    """
 
     changed: dict[str, str]
     """The settings that have taken effect."""
@@ -42,10 +45,10 @@ class LiveSettings:
         self._listeners.append(listener)
 
     def apply(self, wanted: NodeConfig) -> SettingsChange:
-        """Apply the live settings of `wanted`, and report the others that differ.
+        """Adopt the settings of `wanted` that can change at runtime, and report which need a restart.
 
-        Raises StreamlogError(INVALID_CONFIG), and changes nothing, if the new values conflict with
-        the settings that cannot change.
+        Raises StreamlogError(INVALID_CONFIG), and changes nothing, if the new values conflict with the
+        settings that cannot change.
         """
         changed: dict[str, str] = {}
         need_restart: dict[str, str] = {}

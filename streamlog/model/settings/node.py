@@ -648,7 +648,7 @@ class NodeConfig:
         return getattr(self, field_name_of(key))
 
     def _check_addresses(self) -> None:
-        """Reject conflicting or unreachable addresses, and default `advertised` and `controllers`."""
+        """Reject conflicting or unreachable addresses. Fill in unset `advertised` and `controllers`."""
         if self.peer_port and self.bind.endswith(f":{self.peer_port}"):
             raise invalid_value_error(
                 "peer.port", self.peer_port, f"a port other than that of bind ({self.bind})"
@@ -709,7 +709,7 @@ class NodeConfig:
         )
 
     def accepts_plain_passwords(self, listener_name: str) -> bool:
-        """Return whether clients may send their password itself, not a proof of it, to this listener."""
+        """Return whether this listener accepts logins that send the password itself, unlike SCRAM."""
         listener = next(each for each in self.listeners if each.name == listener_name)
         is_local = self.loopback_passwords and is_loopback(host_of(listener.bind))
         return is_local or listener.protocol not in CLEAR_TEXT_PROTOCOLS
@@ -726,7 +726,7 @@ class NodeConfig:
 
     @classmethod
     def from_text(cls, values: Mapping[str, str]) -> NodeConfig:
-        """Parse text values by key, with defaults for the rest.
+        """Build a node's settings from {key: text}, with defaults for missing keys.
 
         Raises StreamlogError(INVALID_CONFIG).
         """

@@ -30,7 +30,7 @@ def parse_origin(text: str) -> WebOrigin | None:
 
 @dataclass(frozen=True, slots=True)
 class OriginsSetting(Setting[str]):
-    """A setting that holds comma-separated origins."""
+    """A setting that holds comma-separated web origins, such as "https://app.example.com"."""
 
     @property
     def allowed_values(self) -> str:

@@ -14,7 +14,10 @@ IpNetwork = IPv4Network | IPv6Network
 
 
 def proxies_by_listener(text: str) -> dict[str, list[IpNetwork]]:
-    """Return the networks of each listener in the setting's value. Raises ValueError."""
+    """Parse text such as "devices=10.0.0.0/24" into the load balancers' networks for each listener.
+
+    Raises ValueError.
+    """
     networks: dict[str, list[IpNetwork]] = {}
     for entry in text.split(",") if text else []:
         name, _, network = entry.partition("=")
@@ -24,7 +27,10 @@ def proxies_by_listener(text: str) -> dict[str, list[IpNetwork]]:
 
 @dataclass(frozen=True, slots=True)
 class ProxiesSetting(Setting[str]):
-    """A setting that holds comma-separated entries such as "devices=10.0.0.0/24"."""
+    """A setting that says which networks send PROXY headers to which listeners.
+
+    Its entries are comma-separated, such as "devices=10.0.0.0/24".
+    """
 
     @property
     def allowed_values(self) -> str:

@@ -8,7 +8,7 @@
 A number without a unit is in the setting's own unit. Ambiguous units are refused. For example, M
 could mean a million bytes, 2**20 bytes, or months.
 
-Invariant: `parse_quantity(quantity_text(value, unit), unit) == value`.
+Invariant: `parse_quantity(format_quantity(value, unit), unit) == value`.
 """
 
 from __future__ import annotations

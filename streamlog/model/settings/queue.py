@@ -132,7 +132,7 @@ class QueueConfig:
 
     @classmethod
     def from_overrides(cls, overrides: Mapping[str, str]) -> QueueConfig:
-        """Parse text values by key, with defaults for the rest.
+        """Build a queue's settings from {key: text}, with defaults for missing keys.
 
         Raises StreamlogError(INVALID_CONFIG).
         """

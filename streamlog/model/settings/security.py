@@ -48,7 +48,7 @@ _REQUIRED_BY_PROTOCOL: Final = {
 
 
 class SecuritySettingsSource(Protocol):
-    """The part of `NodeConfig` that this module reads, which is usable during its construction."""
+    """The part of `NodeConfig` that the security checks read. It works before validation has ended."""
 
     @property
     def client_listeners(self) -> tuple[ListenerConfig, ...]: ...
@@ -57,7 +57,11 @@ class SecuritySettingsSource(Protocol):
 
 
 def implied_settings(config: SecuritySettingsSource) -> dict[str, str]:
-    """Return the files that certs.dir implies and the resolved value of each `auto`, by key."""
+    """Return the security settings that follow from others, by key.
+
+    These are the paths of the certificate files in `certs.dir`, and a concrete value for each setting
+    that is `auto`.
+    """
     values = {key: config[key] for key in CERTS_DIR_FILES}
     if directory := config["certs.dir"]:
         for key, name in CERTS_DIR_FILES.items():
@@ -104,10 +108,10 @@ def check_security(config: SecuritySettingsSource) -> None:
 
 
 def missing_security_settings(config: SecuritySettingsSource) -> list[str]:
-    """Return the settings that the node still needs to be secured. The list is empty if it is.
+    """Return the TLS and authentication settings that the node lacks to count as secured.
 
-    Clear text on loopback is acceptable, because it stays on the machine and its callers must still
-    log in.
+    A listener without TLS on loopback is acceptable, because its traffic stays on the machine and its
+    callers must still log in.
     """
     missing = [] if config["peer.tls"] == "required" else ["peer.tls = required"]
     for each in config.client_listeners:

@@ -323,7 +323,7 @@ def format_for_display(settings: Mapping[str, Setting[Any]], key: str, text: str
 
 
 def current_key(key: str) -> str:
-    """Return the current key of a renamed setting, or the key itself."""
+    """Translate a setting's former key to its present one. Any other key is returned unchanged."""
     return next((now for now, before in FORMER_KEYS.items() if key == before), key)
 
 

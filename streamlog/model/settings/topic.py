@@ -60,7 +60,7 @@ class _PolicySetting(ChoiceSetting):
 
 @dataclass(frozen=True, slots=True)
 class _LocalLimitSetting(IntegerSetting):
-    """A limit of the local retention. Kafka's -2 means "the whole retention", which is no limit."""
+    """A limit on what a tiered topic keeps on local disks. Kafka's value -2 is read as no limit."""
 
     def parse(self, text: str) -> int:
         return UNLIMITED if text == "-2" else IntegerSetting.parse(self, text)
@@ -230,22 +230,22 @@ class TopicConfig:
 
     @property
     def has_delete_policy(self) -> bool:
-        """Whether `retention_ms` and `retention_bytes` apply."""
+        """Whether the cleanup policy includes "delete", so that the retention limits apply."""
         return self.cleanup_policy != "compact"
 
     @property
     def effective_retention_ms(self) -> int:
-        """The age at which records are deleted, which is UNLIMITED unless the policy deletes."""
+        """The age at which records are deleted, or UNLIMITED if the cleanup policy lacks "delete"."""
         return self.retention_ms if self.has_delete_policy else UNLIMITED
 
     @property
     def effective_retention_bytes(self) -> int:
-        """The size above which records are deleted, which is UNLIMITED unless the policy deletes."""
+        """The size above which records are deleted, or UNLIMITED if the cleanup policy lacks "delete"."""
         return self.retention_bytes if self.has_delete_policy else UNLIMITED
 
     @classmethod
     def from_overrides(cls, overrides: Mapping[str, str]) -> TopicConfig:
-        """Parse text values by key, with defaults for the rest.
+        """Build a topic's settings from {key: text}, with defaults for missing keys.
 
         Raises StreamlogError(INVALID_CONFIG).
         """
@@ -284,7 +284,10 @@ class TopicConfig:
         }
 
     def increasing_overrides(self, overrides: Mapping[str, str]) -> dict[str, str]:
-        """Return only the overrides that are above the present values. Raises StreamlogError."""
+        """Return those of the overrides that would raise a numeric setting above its current value.
+
+        Raises StreamlogError if an override is invalid or is not a whole number.
+        """
         raised: dict[str, str] = {}
         for key, wanted in parse_settings(overrides, TOPIC_SETTINGS, "a topic").items():
             if not isinstance(kind := TOPIC_SETTINGS[key], IntegerSetting):

@@ -30,7 +30,7 @@ _UNDERLYING_KINDS: Final = {
 
 
 def logical_type(node: AvroType) -> str | None:
-    """Return the name of a type's logical type, if it has a valid one."""
+    """Return an Avro type's `logicalType`, such as "date", or None if it is missing or invalid."""
     name = node.properties.get("logicalType")
     if not isinstance(name, str) or node.kind not in _UNDERLYING_KINDS.get(name, ()):
         return None
@@ -44,7 +44,10 @@ def logical_type(node: AvroType) -> str | None:
 
 
 def from_stored(node: AvroType, name: str, stored: Any, *, native: bool) -> Any:
-    """Return the Python value, or its text, for a value of the underlying type."""
+    """Convert the raw Avro value of a logical type, such as a date's day count, to a Python object.
+
+    Without `native`, return the object's text instead. A value out of range is returned unchanged.
+    """
     try:
         value = _python_value(node, name, stored)
     except (ValueError, OverflowError):
@@ -77,9 +80,9 @@ def _python_value(node: AvroType, name: str, stored: Any) -> Any:
 
 
 def to_stored(node: AvroType, name: str, value: Any) -> Any:
-    """Return the value of the underlying type for a Python value or its text.
+    """Convert a date, time, decimal or UUID, or its text, to the raw value that Avro stores for it.
 
-    Any other value is returned unchanged, so the number of a date or a time is also accepted.
+    Any other value is returned unchanged, so the raw number of a date or a time is also accepted.
 
     Raises:
         ValueError: The value does not fit. The message says what is expected.

@@ -14,7 +14,7 @@ from streamlog.schemas.json_text import dumps
 
 
 def to_text(root: AvroType, referenced: Iterable[str], *, normalize: bool) -> str:
-    """Write a type. The types that are `referenced` appear only by name.
+    """Return an Avro type as JSON schema text. The types in `referenced` appear only by name.
 
     With `normalize`, properties, aliases and the keys of defaults are sorted.
     """

@@ -23,7 +23,7 @@ _PROMOTIONS: Final = {
 
 
 class AvroResolver:
-    """Compares the types of one reader with those of one writer."""
+    """Checks whether one Avro schema (the reader) can read data written with another (the writer)."""
 
     def __init__(self, comparison: Comparison) -> None:
         self._comparison = comparison
@@ -36,7 +36,10 @@ class AvroResolver:
     def find_problems(
         self, reader: AvroType, writer: AvroType, where: str, depth: int = 0
     ) -> list[str]:
-        """Return the reasons why `reader` cannot read `writer`. `where` starts each sentence."""
+        """Return the reasons why the Avro type `reader` cannot read data of the type `writer`.
+
+        `where` names the place in the schema, and begins each reason.
+        """
         self._comparison.budget.spend(1, depth)
         readers = reader.branches
         writers = writer.branches

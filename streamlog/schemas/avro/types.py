@@ -32,7 +32,7 @@ _FIELD_KEYS: Final = ("name", "type", "doc", "default", "order", "aliases")
 
 @dataclass(eq=False, slots=True, repr=False)
 class AvroType:
-    """A node in the graph of types. Its kind decides which attributes it uses."""
+    """One type in a parsed Avro schema. Its `kind`, such as record or array, says which fields apply."""
 
     kind: str
     """The name of a primitive type, or record, enum, fixed, array, map or union."""
@@ -54,7 +54,7 @@ class AvroType:
 
     @property
     def label(self) -> str:
-        """The type's name, or else its kind. This distinguishes the branches of a union."""
+        """The name of a named type, or else its kind, such as "int". It identifies a union's branch."""
         return self.name or self.kind
 
     @property
@@ -83,7 +83,10 @@ class AvroField:
 
 
 def link_types(source: Any, known: Mapping[str, AvroType]) -> tuple[AvroType, dict[str, AvroType]]:
-    """Return a schema's type, and all named types including the `known` ones of its references."""
+    """Build the `AvroType` graph from a schema's JSON. Return its root, and all named types by name.
+
+    `known` has the named types of the referenced schemas, which the result includes.
+    """
     linker = _Linker(dict(known))
     try:
         return linker.link(source, "", "the top level"), linker.named_types
@@ -107,7 +110,7 @@ def _resembles_json_schema(source: Any) -> bool:
 
 
 def invalid_avro_error(where: str, problem: str) -> InvalidSchema:
-    """Return the error for a broken rule at a place in the schema."""
+    """Return an InvalidSchema error that says where an Avro schema is wrong, and how."""
     return InvalidSchema(f"The Avro schema is invalid at {shorten(where)}: {problem}.")
 
 

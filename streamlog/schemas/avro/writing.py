@@ -37,13 +37,16 @@ _BYTES_PER_STEP: Final = 64
 
 
 class AvroValueConverter:
-    """Converts values until its budget is spent. Its methods then raise `LimitExceeded`."""
+    """Validates values against an Avro type, and converts them to the form that fastavro writes.
+
+    Its methods raise `LimitExceeded` once the budget of steps is used up.
+    """
 
     def __init__(self, budget: StepBudget, *, defaults: bool = False, native: bool = False) -> None:
-        """Create a converter for values, or for the `defaults` of fields.
+        """Create a converter for payload values, or with `defaults` for the defaults of fields.
 
-        A default has the underlying type of its logical type, and one character for each byte.
-        `Schema.encode` describes `native`.
+        As Avro specifies, a default gives a logical type as its raw value, and bytes as a string with
+        one character per byte. `Schema.encode` describes `native`.
         """
         self._budget = budget
         self._converts_defaults = defaults
@@ -132,7 +135,7 @@ class AvroValueConverter:
         raise InvalidPayload(f"must have one of the types {node}, but it is {short_repr(value)}")
 
     def _convert_scalar(self, node: AvroType, value: Any) -> Any:
-        """Return the value to store, or raise ValueError or OverflowError."""
+        """Convert a scalar to the value that fastavro writes, or raise ValueError or OverflowError."""
         kind = node.kind
         if value is None or isinstance(value, bool):
             if kind == ("null" if value is None else "boolean"):
@@ -165,7 +168,10 @@ def _has_exactly_these_fields(branch: AvroType, value: Mapping[Any, Any]) -> boo
 
 
 def _is_last_resort(branch: AvroType, value: Any, native: bool) -> bool:
-    """Return whether a union's branch would change the value, so that the others are tried first."""
+    """Return whether a union's branch should be tried last, because it would alter the value.
+
+    For example, a float branch would round the number.
+    """
     if native and logical_type(branch):
         return not isinstance(value, date | time | Decimal | UUID)
     if branch.kind in ("bytes", "fixed"):

@@ -45,7 +45,7 @@ _SINGLE_SCHEMA_KEYWORDS: Final = frozenset(
 
 @dataclass(frozen=True, slots=True)
 class Subschema:
-    """A schema within a document."""
+    """A JSON schema or a nested part of one, with its document, its location and its base URI."""
 
     document: JsonSchemaDocument
     source: Any
@@ -55,7 +55,7 @@ class Subschema:
     """The subschema's location in its document, for error messages."""
 
     def keywords(self) -> dict[str, Any]:
-        """Return the subschema's keywords, except the ones that only later drafts define."""
+        """Return the subschema's keywords, except those that are newer than its JSON Schema draft."""
         draft = self.document.draft
         return {
             key: item
@@ -99,9 +99,9 @@ class Subschema:
         return InvalidSchema(f"The JSON schema is invalid at {where}: {problem}.")
 
     def check_against_metaschema(self) -> None:
-        """Check this schema against the metaschema, but not the schemas inside it.
+        """Validate this subschema against its draft's metaschema, ignoring nested subschemas.
 
-        One level at a time, the place of an error is exact, and its message stays short.
+        Checking one level at a time gives an error an exact location and a short message.
         """
         if isinstance(self.source, bool):
             return
@@ -215,7 +215,7 @@ def check_subschema_count(subschemas: int) -> None:
 
 @cache
 def _metaschema_validator(draft: int) -> Any:
-    """Return a validator for schemas. The library has the metaschemas built in."""
+    """Return the validator for schemas of this draft. jsonschema-rs has the metaschemas built in."""
     source = {"$schema": _METASCHEMAS[draft], "$ref": _METASCHEMAS[draft]}
     return jsonschema_rs.validator_for(source, validate_formats=False, retriever=_never_download)
 

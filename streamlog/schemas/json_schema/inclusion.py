@@ -96,7 +96,10 @@ class InclusionChecker:
                     yield from self._check_case(reader, parts, kind, path, depth)
 
     def _expand_alternatives(self, writer: WriterNodes) -> Iterator[WriterNodes]:
-        """Yield the nodes that apply together, for each choice among the writer's anyOf and oneOf."""
+        """Yield each way to choose among the anyOf and oneOf branches of the writer's schema.
+
+        Each result is a tuple of the subschemas that a value then satisfies all at once.
+        """
         stack: list[tuple[dict[JsonSchemaNode, None], list[list[JsonSchemaNode]]]] = [
             ({}, [[node] for node in writer])
         ]
@@ -117,7 +120,10 @@ class InclusionChecker:
                 yield tuple(parts)
 
     def _effective_all_of(self, node: JsonSchemaNode) -> list[JsonSchemaNode]:
-        """Return `allOf`, and a node that has the effect of the `unevaluated` keywords."""
+        """Return the node's `allOf` subschemas, with one more if it has `unevaluated…` keywords.
+
+        The added subschema has the same effect as `unevaluatedProperties` and `unevaluatedItems`.
+        """
         if not (node.unevaluated_properties or node.unevaluated_items):
             return node.all_of
         if node not in self._all_of_cache:
@@ -162,7 +168,7 @@ class InclusionChecker:
     def _check_case(
         self, reader: JsonSchemaNode, writer: WriterNodes, kind: str, path: FieldPath, depth: int
     ) -> list[str]:
-        """Return why the reader refuses some of the writer's values of one kind."""
+        """Return why the reader's schema rejects values of one JSON type that the writer's allows."""
         self._budget.spend(_STEPS_PER_CASE + len(writer), depth)
         if kind not in reader.kinds:
             return [self._wording.describe_refused_kind(path, kind)]
@@ -202,7 +208,10 @@ class InclusionChecker:
         path: FieldPath,
         depth: int,
     ) -> list[str]:
-        """Return no problems if one of the reader's alternatives fits, or else the closest one's."""
+        """Check that a branch of the reader's anyOf or oneOf accepts the writer's values of one type.
+
+        Return [] if one does. Otherwise return the problems of the branch that has the fewest.
+        """
         # Alternatives mostly keep their order, so the search starts after the previous match.
         start = self._last_matching_alternative.get(id(group), -1) + 1
         failures = []
@@ -290,9 +299,9 @@ class InclusionChecker:
     def _check_property_or_item(
         self, reader: JsonSchemaNode, writer: WriterNodes, path: FieldPath, depth: int
     ) -> list[str]:
-        """Compare the schemas of a property or an item.
+        """Return why the reader's schema for a property or array item rejects the writer's values.
 
-        If an open or closed content model causes the problem, the message says so.
+        If the cause is that one side allows or forbids undeclared properties, the message says so.
         """
         problems = self.find_problems(reader, writer, path, depth)
         if problems and reader is REJECT_ALL:
@@ -374,7 +383,10 @@ class InclusionChecker:
 
 
 def _exempt_evaluated(rest: JsonSchemaNode, other: JsonSchemaNode, *, is_inner: bool) -> None:
-    """Make `rest` accept the properties and items that `other` evaluates."""
+    """Exempt the properties and items that the subschema `other` covers from `unevaluated…` rules.
+
+    `rest` is the node that stands for those rules, and is changed in place.
+    """
     rest.properties |= dict.fromkeys(other.properties, ACCEPT_ALL)
     rest.pattern_properties |= dict.fromkeys(other.pattern_properties, ACCEPT_ALL)
     rest.prefix_items += [ACCEPT_ALL] * (len(other.prefix_items) - len(rest.prefix_items))
@@ -387,7 +399,11 @@ def _exempt_evaluated(rest: JsonSchemaNode, other: JsonSchemaNode, *, is_inner: 
 
 
 def _schemas_for_pattern(node: JsonSchemaNode, source: str | None) -> list[JsonSchemaNode]:
-    """Return the subschemas for undeclared properties that match only one pattern, or none."""
+    """Return the node's subschemas for an undeclared property whose name matches the regex `source`.
+
+    They come from `patternProperties`, or else from `additionalProperties`. A `source` of None stands
+    for a name that matches no regex.
+    """
     found = [
         child for pattern, child in node.pattern_properties.items() if pattern.source == source
     ]

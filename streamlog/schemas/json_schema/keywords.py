@@ -15,7 +15,10 @@ from streamlog.schemas.json_schema.validation import is_multiple
 def rules_not_guaranteed(
     reader: JsonSchemaNode, writer: tuple[JsonSchemaNode, ...], kind: str
 ) -> Iterator[str]:
-    """Yield the reader's rules for one kind of value that the writer does not ensure."""
+    """Yield the reader's constraints, such as "maximum 5", that the writer's schema does not imply.
+
+    Only the constraints on values of the JSON type `kind` are compared.
+    """
     if kind in SIZE_KEYWORDS:
         lower, upper = SIZE_KEYWORDS[kind]
         if reader.bounds.get(lower):
@@ -42,7 +45,10 @@ def _bounds_not_guaranteed(
     sign: int,
     exclusive: str = "",
 ) -> Iterator[str]:
-    """Yield the reader's bounds that the writer does not guarantee. `sign` is -1 for upper bounds."""
+    """Yield the reader's minimum or maximum if the writer's schema has no limit at least as strict.
+
+    `inclusive` and `exclusive` name the keywords. `sign` is 1 for a minimum and -1 for a maximum.
+    """
 
     def strictness(node: JsonSchemaNode) -> Iterator[tuple[tuple[float, bool], str]]:
         for keyword in (inclusive, exclusive):

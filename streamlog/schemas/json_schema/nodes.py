@@ -40,7 +40,7 @@ _REF_AND_ANNOTATIONS: Final = frozenset(("$ref", "title", "description", "$comme
 
 @dataclass(eq=False, slots=True, repr=False)
 class JsonSchemaNode:
-    """One subschema. The defaults of its attributes accept every value."""
+    """One compiled JSON subschema, in the same form for all drafts. By default it accepts any value."""
 
     kinds: frozenset[str] = ALL_KINDS
     implied_kinds: frozenset[str] = frozenset()
@@ -78,7 +78,10 @@ class JsonSchemaNode:
     """The schemas of `if`, `then` and `else`."""
 
     def in_place_subschemas(self) -> Iterator[JsonSchemaNode]:
-        """Yield the subschemas that apply to the same value as this one, except for `not`."""
+        """Yield the subschemas, such as those of `allOf`, that apply to the value itself.
+
+        Those for its properties or items are left out, and so is the subschema of `not`.
+        """
         yield from (*self.all_of, *self.any_of, *self.one_of, *self.dependent_schemas.values())
         yield from self.condition or ()
 
@@ -98,7 +101,10 @@ def value_key(value: Any) -> str:
 
 
 def link_document(document: JsonSchemaDocument) -> tuple[JsonSchemaNode, int]:
-    """Return the root node of a document, and the steps that one pass over all its keywords takes."""
+    """Compile a JSON schema document into a graph of nodes, with all `$ref`s resolved.
+
+    Return the root node, and the number of budget steps that one pass over all its keywords costs.
+    """
     linker = _Linker()
     try:
         root = linker.node_for(document.root)
@@ -121,9 +127,9 @@ class _Linker:
         self._budget = StepBudget(CHECK_STEPS_MAX)
 
     def node_for(self, subschema: Subschema) -> JsonSchemaNode:
-        """Return the node of a subschema, which may be filled in later.
+        """Return the compiled node for a subschema. A new node starts empty, queued for `fill_node`.
 
-        A subschema that is only a reference gets the node of its target.
+        A subschema that is only a `$ref` gets the node of its target.
         """
         aliases: dict[int, None] = {}
         while (node := self._existing_node(subschema)) is None:
@@ -245,7 +251,10 @@ class _Linker:
         return self._patterns[source]
 
     def refuse_cycles(self) -> None:
-        """Refuse a schema that applies itself to the same value, since that never ends."""
+        """Raise InvalidSchema if a subschema refers to itself without descending into the value.
+
+        Validation against such a schema would never end.
+        """
         edges = {
             node: [*node.in_place_subschemas(), node.negated or REJECT_ALL]
             for node in self._subschema_by_node

@@ -27,11 +27,11 @@ _WORK_PER_STEP: Final = 512
 
 
 class Re2Pattern:
-    """A compiled regular expression.
+    """A JSON Schema regular expression, compiled with RE2 so that it matches in linear time.
 
     Attributes:
-        expressions: The number of its separate matches, which is 1 without lookaheads.
-        size: The number of its instructions, which bounds the work for each byte of a text.
+        expression_count: The number of RE2 expressions that it needs: one, plus one per lookahead.
+        instruction_count: The size of their programs, which bounds the work per byte of a text.
     """
 
     def __init__(self, source: str) -> None:
@@ -79,9 +79,9 @@ def _translate_unicode_escape(piece: str) -> str:
 
 
 def _split_lookaheads(tokens: list[str]) -> list[tuple[str, bool]]:
-    """Split a pattern's leading lookaheads into separate expressions.
+    """Split a pattern's leading lookaheads, which RE2 lacks, into separate expressions.
 
-    Return each expression with whether it must match or must not.
+    Return each expression with True if a text must match it, or False if a text must not.
     """
     parts = []
     start = 1

@@ -40,17 +40,17 @@ EvaluatedMembers = set[str | int]
 
 
 def kind_of(value: Any) -> str:
-    """Return the kind of a value that was parsed from JSON."""
+    """Return the JSON Schema type of a parsed value, such as "object". 1.0 counts as "integer"."""
     return "integer" if type(value) is float and value.is_integer() else _KIND_OF_TYPE[type(value)]
 
 
 def is_multiple(number: int | float, divisor: int | float) -> bool:
-    """Divide the numbers as they were written, so that 0.3 is a multiple of 0.1."""
+    """Return whether `number` is a multiple of `divisor` in decimal arithmetic, as 0.3 is of 0.1."""
     return Fraction(str(number)) % Fraction(str(divisor)) == 0
 
 
 class JsonValueValidator:
-    """Checks values until its budget is spent. Its methods then raise `LimitExceeded`."""
+    """Validates values against a JSON schema, and raises `LimitExceeded` if that takes too many steps."""
 
     def __init__(self, budget: StepBudget) -> None:
         self._budget = budget
@@ -223,7 +223,10 @@ def _check_bounds(node: JsonSchemaNode, value: Any, kind: str) -> None:
 def _most_helpful_error(
     keyword: str, children: list[JsonSchemaNode], errors: list[Any], kind: str
 ) -> InvalidPayload:
-    """Return the error of the only alternative for this kind of value, or a general one."""
+    """Return the error to report for a value that matches no branch of an anyOf or oneOf.
+
+    If exactly one branch allows the value's JSON type, that is the branch's own error.
+    """
     fitting: list[InvalidPayload] = [
         error for child, error in zip(children, errors, strict=True) if kind in child.kinds
     ]
@@ -233,5 +236,8 @@ def _most_helpful_error(
 
 
 def _describe_briefly(value: Any) -> str:
-    """Describe a value in constant time, because an alternative may fail many times."""
+    """Describe a value for an error message, without walking through an array or an object.
+
+    It must be cheap, because many branches of an anyOf may fail on the same value.
+    """
     return f"an {kind_of(value)}" if isinstance(value, list | dict) else short_repr(value)

@@ -20,7 +20,7 @@ _PHRASE_BY_KIND: Final = {
 
 
 class IncompatibilityWording:
-    """Writes the messages about incompatible JSON schemas, for one direction of a check."""
+    """Writes the messages that explain why two JSON schemas are not backward or forward compatible."""
 
     def __init__(self, comparison: Comparison) -> None:
         self._backward = comparison.is_backward

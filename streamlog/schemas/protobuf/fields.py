@@ -12,10 +12,10 @@ _LIBRARY_USES_LABEL: Final = not hasattr(FieldDescriptor, "is_repeated")
 
 
 def message_class(message: Any) -> Any:
-    """Return a class for a message's descriptor.
+    """Return a Python class for a Protobuf message's descriptor.
 
-    The library's `GetMessageClass` also creates the classes of all fields, recursively, which
-    overflows the stack for a long chain of messages. Here they are created when they are used.
+    The protobuf library's `GetMessageClass` also creates the classes of all fields, recursively, which
+    overflows the stack for a long chain of messages. Here those are created only when they are used.
     """
     metaclass: Any = type(FieldDescriptorProto)
     return metaclass(message.name, (Message,), {"DESCRIPTOR": message, "__module__": None})
@@ -38,7 +38,7 @@ def is_map_entry(message: Any) -> bool:
 
 
 def field_kind(field: Any) -> str:
-    """Return the name of a scalar type, or enum, message or group."""
+    """Return the name of a field's scalar type, such as "int32", or "enum", "message" or "group"."""
     return _KIND_BY_TYPE_NUMBER[field.type]
 
 

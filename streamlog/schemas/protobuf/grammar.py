@@ -106,9 +106,9 @@ class _Parser:
         tokens.expect(";")
 
     def _each_body_statement(self, owner: Any) -> Iterator[None]:
-        """Yield once for each statement between braces, for the caller to parse.
+        """Step through a `{ … }` block, and yield at each statement for the caller to parse it.
 
-        The options of the `owner` are parsed here instead.
+        Option statements are not yielded. They are parsed here, and added to the descriptor `owner`.
         """
         self._tokens.expect("{")
         while not self._tokens.accept("}"):
@@ -267,7 +267,10 @@ class _Parser:
                     raise tokens.unexpected_token_error("'option' or '}'")
 
     def _parse_reserved(self, owner: Any, lowest: int, highest: int, *, end_offset: int) -> None:
-        """Read reserved names or numbers. Only a message's ranges have exclusive ends."""
+        """Parse a `reserved` statement, and add its names or number ranges to the descriptor `owner`.
+
+        `end_offset` is 1 for a message, whose stored ranges have exclusive ends, and 0 for an enum.
+        """
         tokens = self._tokens
         for _ in self._each_list_item():
             if tokens.kind in ("string", "word"):
@@ -339,7 +342,7 @@ class _Parser:
             option.identifier_value = sign + tokens.take()
 
     def _parse_aggregate_value(self) -> str:
-        """Read up to the closing brace, and return what lies before it with uniform spacing."""
+        """Consume an option's `{ … }` value, and return the text inside with normalized spacing."""
         tokens = self._tokens
         parts: list[str] = []
         closers = ["}"]

@@ -56,7 +56,7 @@ CONFLUENT_FILES: Final = {
 
 @dataclass(frozen=True, slots=True)
 class LinkedProtoFile:
-    """A linked .proto file with its imports. It is never changed."""
+    """A parsed .proto file whose type names are resolved, with its imports. It is never changed."""
 
     descriptor: FileDescriptorProto
     imports: Mapping[str, LinkedProtoFile]
@@ -91,7 +91,7 @@ def with_transitive_imports(direct: Mapping[str, LinkedProtoFile]) -> dict[str, 
 def visible_imports(
     descriptor: FileDescriptorProto, files: Mapping[str, LinkedProtoFile]
 ) -> list[FileDescriptorProto]:
-    """Return the files whose names a file may use: its imports, and their public imports."""
+    """Return the files whose declarations a .proto file may use: its imports and their public imports."""
     names = list(descriptor.dependency)
     for name in names:
         imported = files[name].descriptor

@@ -76,9 +76,10 @@ class ProtoNameResolver:
                 package = package.rpartition(".")[0]
 
     def find(self, name: str, scope: str, kinds: tuple[type, ...]) -> tuple[str, Any] | None:
-        """Return the full name and the declaration that a name refers to, if that is one of `kinds`.
+        """Look up a name as it is used in `scope`, and return its full name and its declaration.
 
-        The innermost scope that declares the name's first part decides.
+        Return None unless the declaration is of one of the descriptor classes in `kinds`. The search
+        goes outwards from `scope`, and stops at the first scope that declares the name's first part.
         """
         first, dot, _ = name.partition(".")
         while first and scope:
@@ -103,7 +104,7 @@ class ProtoNameResolver:
 
 
 def resolve_types(file: FileDescriptorProto, names: ProtoNameResolver) -> None:
-    """Make the name of each type absolute, and say for each field whether it is an enum."""
+    """Replace the type names in a file descriptor by full names, and mark fields as enum or message."""
     for name, item in iterate_declarations(file):
         if isinstance(item, FieldDescriptorProto):
             if item.type == item.TYPE_GROUP:
@@ -126,7 +127,7 @@ def resolve_types(file: FileDescriptorProto, names: ProtoNameResolver) -> None:
 
 
 def check_rules(file: FileDescriptorProto) -> None:
-    """Refuse numbers and names that conflict, and maps with invalid keys."""
+    """Raise InvalidSchema if a .proto file has duplicate or reserved numbers or names, or a bad map."""
     for name, item in iterate_declarations(file):
         if isinstance(item, DescriptorProto):
             ranges = [(span.start, span.end) for span in item.reserved_range]
@@ -182,7 +183,10 @@ def _check_map_entry(name: str, entry: DescriptorProto) -> None:
 
 
 def build_pool(file: FileDescriptorProto, imports: Mapping[str, LinkedProtoFile]) -> DescriptorPool:
-    """Have the library validate a file, and return a new pool with it and its imports."""
+    """Return a new descriptor pool with the file and its imports.
+
+    The protobuf library validates the file as it is added. Raises InvalidSchema.
+    """
     pool = DescriptorPool()
     try:
         for name, imported in imports.items():

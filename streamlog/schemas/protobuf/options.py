@@ -28,9 +28,10 @@ from streamlog.schemas.protobuf.tokens import invalid_protobuf_error, quote_lite
 def interpret_options(
     file: FileDescriptorProto, names: ProtoNameResolver, pool: DescriptorPool | None
 ) -> None:
-    """Interpret the standard options, or with a pool, the custom options that it declares.
+    """Convert a file descriptor's options from their parsed text to typed fields.
 
-    There are two passes, because the standard options affect how the pool is built.
+    Call it twice: without a `pool` for the standard options, which affect how the pool is built, and
+    then with the pool for the custom options that it declares.
     """
     for name, item in iterate_declarations(file):
         written = list(item.options.uninterpreted_option)
@@ -64,7 +65,10 @@ def _to_text_format(
     *,
     custom: bool,
 ) -> str | None:
-    """Return an option in Protobuf's text format, or None if this pass cannot interpret it."""
+    """Return a parsed .proto option in Protobuf's text format, or None if its name is not known.
+
+    Custom options are looked up only if `custom` is set.
+    """
     path = []
     for part in option.name:
         if part.is_extension:
@@ -84,7 +88,7 @@ def _is_standard_option(name: str, options: Message) -> bool:
 
 
 def _empty_options_from_pool(options: Message, pool: DescriptorPool) -> Any:
-    """Return an empty message of the same type, which knows the extensions in the pool."""
+    """Return an empty options message of the same type, which accepts the pool's custom options."""
     try:
         return message_class(pool.FindMessageTypeByName(options.DESCRIPTOR.full_name))()
     except KeyError:

@@ -35,7 +35,10 @@ _LABEL_NAMES: Final = {number: name for name, number in LABELS.items()}
 
 
 def to_text(file: FileDescriptorProto, pool: DescriptorPool, *, normalize: bool) -> str:
-    """Write a file. With `normalize`, imports, fields, enums and their values are sorted."""
+    """Return a file descriptor as .proto text.
+
+    With `normalize`, imports, fields, enums and their values are sorted.
+    """
     return "\n".join(_Printer(file, pool, normalize).format_file()) + "\n"
 
 
@@ -187,11 +190,12 @@ class _Printer:
 
 
 def _map_entries(message: DescriptorProto, scope: str) -> dict[str, DescriptorProto]:
-    """Return the entries to write as `map<…>` fields, by their absolute names.
+    """Return the nested map entry types that are printed as `map<…>` fields, by their full names.
 
-    Clients that count nested messages in a descriptor count the entries too, and clients that count
-    them in the text see only those that are written out. Both get the same indexes if the entries
-    come last. Otherwise the entries are written out as messages, as Confluent's registry does.
+    A payload selects its message by index. Clients that work from the descriptor count map entry types,
+    but clients that work from the text count only the messages that are written out. Both agree if the
+    entry types come last. Otherwise the result is empty, so the entry types are printed as ordinary
+    messages, as Confluent's registry does.
     """
     is_entry = [item.options.map_entry for item in message.nested_type]
     if is_entry != sorted(is_entry):

@@ -41,7 +41,7 @@ _BASE64: Final = re.compile(r"[A-Za-z0-9+/=\r\n]*+")
 
 
 class ProtobufSchema(Schema):
-    """A .proto file. Its payloads start with message indexes."""
+    """A schema that is a .proto file. Each payload starts with indexes that select its message type."""
 
     schema_type = SchemaType.PROTOBUF
 
@@ -149,7 +149,7 @@ class ProtobufSchema(Schema):
             raise InvalidPayload("is nested too deeply for Protobuf") from None
 
     def _encode_message(self, message: Message) -> bytes:
-        """Write an instance of a generated class, which may be from another version of the file."""
+        """Encode an instance of a generated class, which may come from another version of the schema."""
         _check_required_fields(message)
         indexes = wire.write_indexes(self.message_indexes(message.DESCRIPTOR.full_name))
         payload = indexes + message.SerializeToString(deterministic=True)
@@ -241,7 +241,10 @@ def _descriptor_from_base64(text: str) -> FileDescriptorProto:
 
 
 def _check_strings_are_utf8(message: Any) -> None:
-    """Refuse strings that are not UTF-8. The library returns those as bytes."""
+    """Raise InvalidSchema if a descriptor has a string that is not valid UTF-8.
+
+    The protobuf library would return such a string as bytes.
+    """
     for field, value in message.ListFields():
         if field.message_type or field.type == field.TYPE_STRING:
             for item in value if is_repeated(field) else [value]:

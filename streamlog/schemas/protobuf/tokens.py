@@ -30,7 +30,7 @@ _BYTES_ESCAPES: Final = _STRING_ESCAPES | {code: f"\\{code:03o}" for code in ran
 
 
 def invalid_protobuf_error(where: str, problem: str) -> InvalidSchema:
-    """Return the error for a broken rule at a place in the schema."""
+    """Return an InvalidSchema error that says where a Protobuf schema is wrong, and how."""
     return InvalidSchema(f"The Protobuf schema is invalid at {shorten(where)}: {problem}.")
 
 
@@ -68,7 +68,7 @@ class TokenCursor:
         return match[match.lastgroup] if match and match.lastgroup else ""
 
     def accept(self, text: str) -> bool:
-        """Take the current token if it is `text`."""
+        """Consume the current token if it equals `text`, and return whether it did."""
         found = self.text == text
         if found:
             self.take()

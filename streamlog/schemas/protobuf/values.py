@@ -31,7 +31,10 @@ _FLOAT32_MAX: Final = 3.4028235e38
 
 
 def message_to_value(message: Any, budget: StepBudget, *, native: bool) -> Any:
-    """Return the value of a message. `Schema.decode` describes `native`."""
+    """Convert a Protobuf message to plain Python values, such as a dict of its fields.
+
+    `Schema.decode` describes `native`.
+    """
     descriptor = message.DESCRIPTOR
     budget.spend(len(descriptor.fields))
     if descriptor.file.name == _WRAPPERS_FILE:
@@ -207,7 +210,7 @@ def _convert_scalar(field: Any, value: Any, native: bool) -> Any:
 
 
 def _coerce_scalar(field: Any, name: str, value: Any, native: bool) -> Any:
-    """Return the value to store, or raise ValueError or OverflowError."""
+    """Convert a value to the field's scalar type `name`, or raise ValueError or OverflowError."""
     if name == "bool" or isinstance(value, bool):
         if name == "bool" and isinstance(value, bool):
             return value

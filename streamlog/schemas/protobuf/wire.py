@@ -31,7 +31,10 @@ _TRUNCATED_PROBLEM: Final = "is cut off before its end"
 
 
 def read_indexes(payload: bytes) -> tuple[list[int], int]:
-    """Return the message indexes, and the position of the message."""
+    """Parse the indexes with which a payload selects its message type, in Confluent's wire format.
+
+    Return them, and the position at which the message itself begins.
+    """
     try:
         count, position = _read_varint(payload, 0, len(payload))
         numbers = []
@@ -75,7 +78,10 @@ class _WireChecker:
     def check_fields(
         self, message: Any, position: int, end: int, depth: int, group: int = 0
     ) -> int:
-        """Check fields up to `end`, or to the end of a `group`, and return the next position."""
+        """Validate the encoded fields of a message up to `end`, and return the position after them.
+
+        If `group` is the field number of a proto2 group, stop at that group's end tag instead.
+        """
         known = message.fields_by_number if message else {}
         try:
             self._budget.spend(len(known) // _FIELDS_PER_STEP if depth else 0, depth)

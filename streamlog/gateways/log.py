@@ -33,7 +33,10 @@ class GatewayLog:
         self._repeat_counts: dict[str, dict[str, Counter[_Fields]]] = {}
 
     def warn(self, event: str, source: str, **values: str) -> None:
-        """Write or count an event. Its `source` is the address, user or topic that caused it."""
+        """Log a warning, or only count it if it repeats within the current minute.
+
+        `source` is the address, user or topic that caused it.
+        """
         sources = self._repeat_counts.setdefault(event, {})
         if source not in sources and len(sources) >= SOURCES_MAX:
             sources.setdefault("", Counter())[()] += 1
@@ -51,7 +54,7 @@ class GatewayLog:
             _write_event(event, fields)
 
     def flush(self) -> None:
-        """Write the counts, and start a new minute."""
+        """Log how often each warning was repeated since the last flush, and reset the counts."""
         repeats = self._repeat_counts
         self._repeat_counts = {}
         for event, sources in repeats.items():
@@ -60,7 +63,7 @@ class GatewayLog:
                     _write_event(event, fields, repeated=count)
 
     async def flush_forever(self) -> None:
-        """Flush every minute, and once more when cancelled."""
+        """Log the counts of repeated warnings every minute, and once more when cancelled."""
         while True:
             try:
                 await asyncio.sleep(FLUSH_INTERVAL_S)

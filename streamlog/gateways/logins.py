@@ -26,7 +26,7 @@ ClientT = TypeVar("ClientT", bound=Admin | Client)
 
 
 class TooManyLogins(Exception):
-    """The caller's address has used up its share of NEW_LOGINS_MAX."""
+    """Too many login attempts are in progress for the gateway to accept another from this IP address."""
 
 
 @dataclass(slots=True)
@@ -58,7 +58,10 @@ class LoginCache(Generic[ClientT]):
     async def use_login(
         self, credential: str, address: str
     ) -> AsyncIterator[GatewayLogin[ClientT]]:
-        """Yield the caller's login for one request. Raises TooManyLogins or ClientError."""
+        """Yield the cluster client for a credential during one request, and log in if it is not cached.
+
+        Raises TooManyLogins or ClientError.
+        """
         key = hashlib.sha256(credential.encode()).digest()
         login = self._logins.pop(key, None) or await self._log_in(credential, address)
         login.active_requests += 1

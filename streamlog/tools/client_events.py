@@ -35,15 +35,15 @@ _NOTES_BY_EVENT: Final[Mapping[str, Callable[[Any], str]]] = {
 
 
 class EventNoteHandler(logging.Handler):
-    """A handler for the client's logger that makes notes of some events, and ignores the others."""
+    """A logging handler that turns chosen log events of the client into messages for a command's user."""
 
     def __init__(self, note: Callable[[str], object], *events: str) -> None:
-        """Create a handler that calls `note` in the thread that logs one of the `events`."""
+        """Create a handler that calls `note` with a message, in the thread that logs the event."""
         super().__init__()
         self._note = note
         self._texts = {event: _NOTES_BY_EVENT[event] for event in events}
 
     def emit(self, record: logging.LogRecord) -> None:
-        """Make the note, if this is one of the chosen events."""
+        """Send the user the message for this log record, if it is one of the chosen events."""
         if text_of := self._texts.get(record.msg):
             self._note(text_of(record))

@@ -17,8 +17,9 @@ async def map_concurrently(
     work: Callable[[ItemT], Awaitable[ResultT]],
     at_once: int = DEFAULT_CONCURRENCY,
 ) -> dict[ItemT, ResultT]:
-    """Return the result of `work` for each item. The first error cancels the rest and is raised
-    unwrapped.
+    """Run `work` for each item, at most `at_once` at a time, and return the results by item.
+
+    The first error cancels the other calls. It is raised as it is, not in an ExceptionGroup.
     """
     room = asyncio.Semaphore(at_once)
 

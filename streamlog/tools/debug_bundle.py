@@ -38,7 +38,7 @@ _OMITTED_FIELDS: Final = frozenset({"metadata", "labels", "key", "all_of", "any_
 async def collect_bundle(
     connection: Mapping[str, Any], now: str, report: Callable[[list[Finding]], str]
 ) -> dict[str, Any]:
-    """Return the contents of the bundle, keyed by their names in its file."""
+    """Collect a cluster's diagnostics, and return them by their file names in the ZIP archive."""
     async with Client(**connection) as client:
         async with DoctorSurvey.of(client) as survey:
             facts = await survey.everything()
@@ -119,7 +119,10 @@ def read_redacted_settings(path: Path) -> dict[str, str]:
 
 
 def zip_bundle(parts: dict[str, Any]) -> bytes:
-    """Return a ZIP archive with one redacted file for each part. Parts that are not text become JSON."""
+    """Return a ZIP archive with a file for each entry of `parts`, with secrets redacted.
+
+    An entry that is not a string is written as JSON.
+    """
     content = io.BytesIO()
     with zipfile.ZipFile(content, "w", zipfile.ZIP_DEFLATED) as archive:
         for name, part in parts.items():

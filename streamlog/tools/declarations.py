@@ -26,7 +26,7 @@ ChangeT = TypeVar("ChangeT")
 
 
 class DeclarationMismatch(NamedTuple):
-    """An option or an argument whose value in the cluster is not the wanted one."""
+    """An option of an existing exchange or queue whose value differs from the one to be imported."""
 
     name: str
     existing: Any
@@ -34,7 +34,7 @@ class DeclarationMismatch(NamedTuple):
 
 
 def options_of(existing: Exchange | MessagingQueue | MessagingBinding) -> dict[str, Any]:
-    """Return the fields of something that the cluster has, under the names of its options."""
+    """Return an existing exchange, queue or binding as keyword arguments of its `Admin` declaration."""
     if isinstance(existing, Exchange):
         return asdict(existing) | {"exchange_type": existing.type}
     return asdict(existing)
@@ -43,10 +43,11 @@ def options_of(existing: Exchange | MessagingQueue | MessagingBinding) -> dict[s
 def find_mismatches(
     kind: str, existing: Mapping[str, Any], wanted: Mapping[str, Any]
 ) -> list[DeclarationMismatch]:
-    """Compare the options that `wanted` names, and return those that differ.
+    """Return the options of an existing exchange or queue that differ from the `wanted` ones.
 
-    Arguments are compared one by one, by their effect. So an argument without an effect is ignored,
-    and a queue's missing argument equals its default.
+    Only the options in `wanted` are compared. Its `arguments`, such as `x-max-length`, are compared one
+    by one, by their effect. So an argument without an effect is ignored, and a queue's missing argument
+    equals its default.
     """
 
     def effective_values(options: Mapping[str, Any]) -> dict[str, object]:

@@ -46,9 +46,9 @@ NODE_ENTRY_SCRIPT = str(Path(__file__).parents[1] / "cli" / "entry.py")
 
 
 def forget_client_variables() -> None:
-    """Remove the client's TLS and login variables from the environment.
+    """Remove the STREAMLOG_* variables for a client's TLS and login from this process's environment.
 
-    A program that starts its own cluster calls this, because those variables are for another
+    A program that starts its own cluster calls this, because those variables are meant for another
     cluster.
     """
     for key in SECURITY_KEYS:
@@ -162,7 +162,10 @@ class LocalCluster:
 
     @property
     def servicebus_connection_string(self) -> str:
-        """The first node's connection string. If it is secured, a key must replace API_KEY."""
+        """The connection string with which Azure Service Bus clients reach the first node.
+
+        For a secured cluster it contains the placeholder API_KEY, which the user must replace with a key.
+        """
         login = "SharedAccessKeyName=RootManageSharedAccessKey;SharedAccessKey=SAS_KEY_VALUE"
         signature = "SharedAccessSignature sr=any&sig=API_KEY&se=4102444800&skn=any"
         rest = (
@@ -182,13 +185,16 @@ class LocalCluster:
 
     @property
     def admin_login(self) -> dict[str, str]:
-        """The admin's login as profile settings. It is empty for an unsecured cluster."""
+        """The admin's CA file, user name and password file, under the keys of a CLI profile.
+
+        It is empty for an unsecured cluster.
+        """
         login = {"ca_file": self.ca_file, "user": ADMIN, "password_file": self.password_file}
         return {key: str(value) for key, value in login.items() if self.secure}
 
     @property
     def client_environment(self) -> dict[str, str]:
-        """The admin's login as environment variables."""
+        """The environment variables with which a client logs in as the admin."""
         return {f"STREAMLOG_{key.upper()}": value for key, value in self.admin_login.items()}
 
     @property
@@ -257,7 +263,10 @@ class LocalCluster:
         }
 
     def _listeners_of(self, node: int) -> dict[str, str]:
-        """Return the variable that adds the node's listeners to those in the environment."""
+        """Return the environment variable that configures a node's Kafka and messaging listeners.
+
+        Listeners that this process's environment already names are kept.
+        """
         own = ",".join(
             f"{name}={self._protocol_of(name).name}@{addresses[node]}"
             for name, addresses in {"kafka": self.kafka, **self.listeners}.items()
@@ -309,7 +318,7 @@ class LocalCluster:
         _reap(self._processes[node])
 
     def signal(self, node: int, number: signal.Signals) -> None:
-        """Send a signal to a node."""
+        """Send the Unix signal with this number to a node's process."""
         self._processes[node].send_signal(number)
 
     async def stop(self) -> None:

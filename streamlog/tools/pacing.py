@@ -14,17 +14,18 @@ BEHIND_S_MAX: Final = 0.1
 
 
 class Pacer:
-    """Limits its caller to a given number of turns per second, which are evenly spaced.
+    """A rate limiter that spaces its caller's actions evenly, at a given number per second.
 
-    Invariant: in any t seconds it gives at most rate × (t + behind_s_max + 0.002) + 1 turns.
+    Invariant: in any t seconds it allows at most rate × (t + behind_s_max + 0.002) + 1 actions.
     """
 
     def __init__(
         self, per_second: float, now: Callable[[], float], *, behind_s_max: float = BEHIND_S_MAX
     ) -> None:
-        """Take the time from `now`, in monotonic seconds.
+        """Allow `per_second` actions, by the clock `now`, which returns monotonic seconds.
 
-        A benchmark passes an infinite `behind_s_max`, because it must not leave out late turns.
+        Actions that are over `behind_s_max` late are not made up for. A benchmark passes infinity,
+        because it must not leave any out.
         """
         self._interval_s = 1 / per_second
         self._now = now
@@ -32,9 +33,7 @@ class Pacer:
         self._due_s = now()
 
     async def wait_for_turn(self) -> float:
-        """Wait for the next turn. Return the time when it was due, or the current time if that is
-        earlier.
-        """
+        """Wait until the next action is due, and return its scheduled time, but no future time."""
         now_s = self._now()
         wait_s = self._due_s - now_s
         if wait_s > AHEAD_S_MAX:

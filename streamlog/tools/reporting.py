@@ -26,12 +26,12 @@ class StatusDisplay(Protocol):
     """A status line on the terminal, in which each text replaces the previous one."""
 
     def show(self, text: str) -> None:
-        """Replace the line."""
+        """Replace the text of the status line."""
 
 
 @dataclass(frozen=True, slots=True)
 class Reporter:
-    """The functions through which a tool prints notes, and opens status lines and progress meters."""
+    """The callbacks through which a tool shows the user messages, status lines and progress meters."""
 
     note: NoteCallback
     status: Callable[[], AbstractContextManager[StatusDisplay]]

@@ -44,23 +44,23 @@ def unsupported_error(feature: str) -> PubSubError:
 
 
 def require_in_range(name: str, value: int, least: int, most: int) -> int:
-    """Return the value, or raise Refusal if it is outside the inclusive bounds."""
+    """Return the value, or raise PubSubError if it is outside the inclusive bounds."""
     if not least <= value <= most:
         raise invalid_argument(f"{name} is {value:,}, but it must be from {least:,} to {most:,}.")
     return value
 
 
 def duration_ms(name: str, duration: Proto, least_s: int, most_s: int) -> int:
-    """Convert a Duration to milliseconds, or raise Refusal if it is out of range."""
+    """Convert a protobuf Duration to milliseconds, or raise PubSubError if it is out of range."""
     require_in_range(f"{name}.seconds", duration.seconds, least_s, most_s)
     require_in_range(f"{name}.nanos", duration.nanos, 0, 999_999_999)
     return int(duration.ToMilliseconds())
 
 
 def check_supported(resource: Proto, supported: Collection[str]) -> None:
-    """Refuse a resource that sets a field outside `supported`.
+    """Raise PubSubError if a topic or subscription sets a field that is not in `supported`.
 
-    An empty message counts as unset, because some clients send one for an unset field.
+    An empty protobuf message counts as unset, because some clients send one for an unset field.
     """
     kind = resource.DESCRIPTOR.name
     for field, value in resource.ListFields():

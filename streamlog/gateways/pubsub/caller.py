@@ -26,7 +26,10 @@ DELIVERY_TIMEOUT_MS: Final = 20_000
 
 
 class UserBudget:
-    """A user's share of a limited resource, which calls borrow. Clients retry if it is used up."""
+    """One user's share of a gateway's limit on concurrent work, such as pulls or publish bytes.
+
+    A call that exceeds it fails with RESOURCE_EXHAUSTED, which Google's clients retry.
+    """
 
     def __init__(self, shares: SharedLimit, user: str, unit: str) -> None:
         self._shares = shares
@@ -34,7 +37,7 @@ class UserBudget:
         self._unit = unit
 
     def borrow(self, amount: int) -> AbstractContextManager[None]:
-        """Borrow for the duration of a block. Raises Refusal."""
+        """Return a context manager that holds `amount` of the limit, or raise PubSubError."""
         if not self._shares.may_take(self._user, amount):
             why = f"The gateway allows {self._shares.limit:,} {self._unit} at a time. Try again."
             raise PubSubError(StatusCode.RESOURCE_EXHAUSTED, why)
@@ -42,7 +45,10 @@ class UserBudget:
 
 
 class PubSubCaller:
-    """The admin client, producer, limits and cache of one login. Closing the client closes them all."""
+    """The admin client, producer, limits and subscription cache that one login's Pub/Sub calls share.
+
+    Closing the `Client` that it was created with closes the admin client and the producer too.
+    """
 
     def __init__(
         self, client: Client, names: PubSubNames, user: str, publishing: SharedLimit
@@ -63,11 +69,14 @@ class PubSubCaller:
         self._subscription_cache: dict[str, tuple[float, Proto]] = {}
 
     def queue_name_of(self, subscription: str) -> str:
-        """Return the name of a subscription's queue. Raises Refusal."""
+        """Return the name of the queue that implements a Pub/Sub subscription. Raises PubSubError."""
         return self.names.to_cluster_name("subscriptions", subscription)
 
     async def cached_subscription(self, queue: str) -> Proto:
-        """Return a queue's subscription from a cache, which may be CACHE_S behind other gateways."""
+        """Return the Pub/Sub subscription that a queue implements, from a cache.
+
+        A change made through another gateway may take CACHE_S to appear.
+        """
         cache = self._subscription_cache
         now_s = time.monotonic()
         until_s, found = cache.get(queue, (0.0, None))

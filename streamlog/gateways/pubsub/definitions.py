@@ -47,7 +47,10 @@ SUPPORTED_FIELDS: Final = (
 
 
 def retention_ms(resource: Proto) -> int:
-    """Return the retention that a topic or subscription asks for, or 0. Raises Refusal."""
+    """Return a topic's or subscription's `message_retention_duration`, or 0 if it is not set.
+
+    Raises PubSubError if it is out of range.
+    """
     duration = resource.message_retention_duration
     return duration_ms(RETENTION_FIELD, duration, 600, 31 * DAY_S) if duration.ByteSize() else 0
 
@@ -55,7 +58,7 @@ def retention_ms(resource: Proto) -> int:
 def queue_settings_of(
     subscription: Proto, fields: Collection[str], names: PubSubNames
 ) -> dict[str, str | int]:
-    """Return the queue settings for these fields of a subscription. Raises Refusal."""
+    """Translate the named fields of a Pub/Sub subscription to queue settings. Raises PubSubError."""
     settings: dict[str, str | int] = {}
     if "push_config" in fields and subscription.push_config.push_endpoint:
         raise unsupported_error("push subscriptions (push_config)")
@@ -99,7 +102,10 @@ def _backoff_ms(policy: Proto, field: str, default_s: int) -> int:
 def queue_labels_of(
     subscription: Proto, fields: Collection[str]
 ) -> tuple[dict[str, str], list[str]]:
-    """Return the queue labels to set for these fields, and those to remove. Raises Refusal."""
+    """Translate the named fields of a Pub/Sub subscription to queue labels. Raises PubSubError.
+
+    Return the labels to set, and the names of the labels to remove.
+    """
     try:
         values = MessageToDict(subscription, preserving_proto_field_name=True)
     except (ValueError, Error) as error:
@@ -110,7 +116,7 @@ def queue_labels_of(
 
 
 def subscription_of(queue: QueueDescription, names: PubSubNames) -> Proto:
-    """Describe any queue as a subscription."""
+    """Convert a queue's description to a Pub/Sub subscription, even if Pub/Sub did not create it."""
     known = {key: value for key, value in queue.settings.items() if key in QUEUE_SETTINGS}
     config = QueueConfig.from_overrides(known)
     topic = names.to_resource_name("topics", queue.bindings[0].topic)

@@ -35,7 +35,10 @@ _SIMPLE_ESCAPES: Final = dict(zip("abfnrtv\\\"'?`", "\a\b\f\n\r\t\v\\\"'?`", str
 
 
 class _Alternative(NamedTuple):
-    """One OR branch of a filter. It matches if each choice has a true condition, and no excluded does."""
+    """One OR branch of a subscription filter, as conditions on a record's headers.
+
+    It matches if at least one condition in each group of `choices` holds, and none of `excluded` holds.
+    """
 
     choices: tuple[tuple[HeaderCondition, ...], ...] = ()
     excluded: tuple[HeaderCondition, ...] = ()
@@ -62,9 +65,10 @@ def filter_to_bindings(topic: str, text: str) -> list[Binding]:
 
 
 def _alternative_to_bindings(topic: str, alternative: _Alternative) -> Iterator[Binding]:
-    """Yield the bindings for an alternative.
+    """Yield the queue bindings that together match one OR branch of a filter.
 
-    A binding has only one `any_of` list. The widest choice goes there, and the others are expanded.
+    A binding has only one `any_of` list. The largest group of conditions goes there, and each
+    combination from the other groups gets a binding of its own.
     """
     choices = sorted(alternative.choices, key=len)
     widest = choices.pop() if choices and len(choices[-1]) > 1 else ()
@@ -78,7 +82,10 @@ def _combine_with_and(left: list[_Alternative], right: list[_Alternative]) -> li
 
 
 def _combine_with_or(left: list[_Alternative], right: list[_Alternative]) -> list[_Alternative]:
-    """Return all alternatives, with those that are a single choice merged into one."""
+    """Return the OR branches of the filter `left OR right`.
+
+    Branches that are only a list of conditions joined by OR are merged into one, which saves bindings.
+    """
     merged: tuple[HeaderCondition, ...] = ()
     others = []
     for each in left + right:
@@ -90,7 +97,10 @@ def _combine_with_or(left: list[_Alternative], right: list[_Alternative]) -> lis
 
 
 class _Parser:
-    """Reads one filter. It passes negations down to the tests, by De Morgan's laws."""
+    """Parses a Pub/Sub subscription filter into its OR branches.
+
+    Negations are pushed down to the single conditions, by De Morgan's laws.
+    """
 
     def __init__(self, text: str) -> None:
         self._length = len(text)
@@ -123,7 +133,7 @@ class _Parser:
         return [_Alternative(((test,),)) if must_hold != negated else _Alternative((), (test,))]
 
     def _parse_test(self) -> tuple[HeaderCondition, bool]:
-        """Read a test of one attribute, and return its condition and whether that must hold."""
+        """Parse a condition on one attribute. Return it, with False if it is negated, as by `!=`."""
         if self._accept("hasPrefix"):
             form = 'the form hasPrefix(attributes.KEY, "PREFIX")'
             for token in ("(", "attributes", "."):

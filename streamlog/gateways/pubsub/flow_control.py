@@ -19,7 +19,10 @@ CHECK_S_MAX: Final = 1.0
 
 
 class PullWindow:
-    """The flow control of one stream. A limit of 0 or less means that the client has set none."""
+    """Limits the number and the size of the unacknowledged messages of one StreamingPull call.
+
+    A limit of 0 or less means that the client has set none.
+    """
 
     def __init__(self, messages_max: int, bytes_max: int) -> None:
         self._messages_max = messages_max if 0 < messages_max < OUTSTANDING_MAX else OUTSTANDING_MAX
@@ -30,7 +33,7 @@ class PullWindow:
         self._check_at_s = 0.0
 
     def add(self, receipt: bytes, size_bytes: int) -> None:
-        """Count a message that is being delivered."""
+        """Count a message that is being delivered against the stream's flow control limits."""
         self._outstanding_sizes[receipt] = size_bytes
         self._bytes_left -= size_bytes
 
@@ -43,7 +46,7 @@ class PullWindow:
     async def wait_for_room(
         self, find_ended_leases: Callable[[Sequence[bytes]], Awaitable[list[bytes]]]
     ) -> int:
-        """Wait for room, and return the number of messages that fit.
+        """Wait until flow control allows further deliveries, and return how many messages it allows.
 
         `find_ended_leases` returns those of the given receipts whose leases have ended.
         """

@@ -1,4 +1,4 @@
-"""Pulls and acknowledges messages. The functions raise Refusal or ClientError.
+"""Pulls and acknowledges messages. The functions raise PubSubError or ClientError.
 
 An ack deadline is a lease of the queue, and an ack id is its receipt, so any gateway can settle it.
 """
@@ -32,7 +32,10 @@ _ACK_ID: Final = re.compile("[A-Za-z0-9_-]{32}")
 
 
 async def pull(caller: PubSubCaller, request: Proto, time_left_s: float | None) -> Proto:
-    """Return the ready messages, or wait for some. An empty answer precedes the call's deadline."""
+    """Answer a Pull request with the ready messages, or wait briefly for some.
+
+    If none arrive, an empty response is sent before the call's deadline.
+    """
     queue = caller.queue_name_of(request.subscription)
     count = require_in_range("max_messages", request.max_messages, 1, 2**31 - 1)
     wait_s = PULL_WAIT_S if time_left_s is None else min(PULL_WAIT_S, time_left_s / 2)
@@ -47,7 +50,10 @@ async def pull(caller: PubSubCaller, request: Proto, time_left_s: float | None) 
 async def lease_messages(
     caller: PubSubCaller, queue: str, count: int, wait_s: float, lease_s: int
 ) -> dict[bytes, Proto]:
-    """Lease messages, and return them by receipt. Drop those beyond the subscription's retention."""
+    """Lease up to `count` messages from a queue, and return them as Pub/Sub messages, by receipt.
+
+    Messages that are older than the subscription's retention are acknowledged instead of being returned.
+    """
     count = min(count, RECEIVE_MESSAGES_MAX)
     found = dict[bytes, Proto]()
     while True:
@@ -79,7 +85,7 @@ async def modify_deadline(caller: PubSubCaller, request: Proto) -> Proto:
 
 
 def check_settlement(ack_ids: Sequence[str], deadlines_s: Sequence[int]) -> None:
-    """Refuse malformed ack ids and deadlines, before any message of the request is settled."""
+    """Raise PubSubError for a malformed ack id or deadline, before any of the request is applied."""
     require_in_range("The number of ack ids", len(ack_ids), 1, ACK_IDS_MAX)
     for seconds in deadlines_s:
         require_in_range("The ack deadline in seconds", seconds, 0, DEADLINE_S_MAX)
@@ -93,7 +99,10 @@ def check_settlement(ack_ids: Sequence[str], deadlines_s: Sequence[int]) -> None
 async def settle(
     caller: PubSubCaller, queue: str, ack_ids: Sequence[str], deadline_s: int | None
 ) -> list[str]:
-    """Acknowledge (None), nack (0) or extend messages. Return the ack ids that had no effect."""
+    """Acknowledge, nack or extend leased messages, and return the ack ids that had no effect.
+
+    A `deadline_s` of None acknowledges them, 0 nacks them, and any other value is their new ack deadline.
+    """
     ack_ids = list(dict.fromkeys(ack_ids))
     failed = list[str]()
     for first in range(0, len(ack_ids), SETTLE_RECEIPTS_MAX):
@@ -112,7 +121,10 @@ async def settle(
 
 
 async def _settle_request(caller: PubSubCaller, request: Proto, deadline_s: int | None) -> Proto:
-    """Settle a request's messages. Only exactly-once subscriptions report expired ack ids."""
+    """Answer an Acknowledge request (`deadline_s` is None) or a ModifyAckDeadline request.
+
+    Expired ack ids are an error only for subscriptions with exactly-once delivery.
+    """
     queue = caller.queue_name_of(request.subscription)
     check_settlement(request.ack_ids, [deadline_s or 0])
     failed = await settle(caller, queue, request.ack_ids, deadline_s)

@@ -25,7 +25,7 @@ _LOGIN_HINT: Final = "Send a streamlog API key or a JWT, as the bearer token or 
 
 
 class PubSubClients:
-    """Provides the cluster client for each Pub/Sub call.
+    """Authenticates each Pub/Sub call, and provides the cluster client with which to serve it.
 
     Args:
         connect: Returns a new client for a token. It gets None for the shared client.
@@ -92,5 +92,5 @@ def _token_of(context: _Context) -> str:
 
 
 def _address_of(context: _Context) -> str:
-    """Return the host in gRPC's name of a peer, such as "ipv4:127.0.0.1:80"."""
+    """Return the caller's IP address, from gRPC's name for the peer, such as "ipv4:127.0.0.1:80"."""
     return unquote(context.peer()).partition(":")[2].rpartition(":")[0].strip("[]")

@@ -23,14 +23,14 @@ _TRACE_ATTRIBUTE_NAMES: Final = {
 
 
 def message_id(partition: int, offset: int) -> str:
-    """Return an id that is unique in its topic. Its last five digits are the partition."""
+    """Return a record's Pub/Sub message id: its offset plus one, then its partition in five digits."""
     return f"{offset + 1}{partition:05}"
 
 
 def checked_headers(message: Proto) -> list[tuple[str, bytes]]:
-    """Validate a message, and return its attributes as record headers. Raises Refusal.
+    """Validate a published message, and return its attributes as record headers. Raises PubSubError.
 
-    A trace context of Google's clients is first copied to W3C's names in the message.
+    First, the trace attributes of Google's clients are copied to their W3C names, such as `traceparent`.
     """
     if not (message.attributes or message.data):
         raise invalid_argument("A message is empty. Give it data or at least one attribute.")
@@ -51,7 +51,10 @@ def checked_headers(message: Proto) -> list[tuple[str, bytes]]:
 
 
 def record_to_message(record: ConsumerRecord, names: PubSubNames) -> Proto:
-    """Convert a record. A queue's dead letter gets Google's attributes in place of its own."""
+    """Convert a record to a Pub/Sub message.
+
+    For a dead letter, streamlog's dead-letter headers are replaced by Google's dead-letter attributes.
+    """
     attributes = {name: _decode_text(value) for name, value in record.headers}
     queue = attributes.get(QUEUE_HEADER, "")
     origin = parse_dead_letter_origin(record.headers, queue) if queue else None
@@ -77,7 +80,10 @@ def record_to_message(record: ConsumerRecord, names: PubSubNames) -> Proto:
 
 
 def _copy_trace_context(attributes: MutableMapping[str, str], names: Mapping[str, str]) -> None:
-    """Copy attributes to their other names, unless one of those exists or there is no room."""
+    """Copy a message's tracing attributes to the other names that `names` gives for them.
+
+    Do nothing if one of those names exists already, or if the message would have too many attributes.
+    """
     copies = {names[key.lower()]: attributes[key] for key in attributes if key.lower() in names}
     fits = 0 < len(copies) <= ATTRIBUTES_MAX - len(attributes)
     if fits and not any(key.lower() in names.values() for key in attributes):

@@ -28,9 +28,9 @@ class PubSubNames:
     project: str
 
     def to_cluster_name(self, kind: ResourceKind, path: str, *, is_new: bool = False) -> str:
-        """Return a resource's name in the cluster. Raises Refusal.
+        """Convert a Pub/Sub resource name to the name of its topic or queue. Raises PubSubError.
 
-        Google's stricter rules apply only to new names, so that existing topics remain reachable.
+        Google's stricter naming rules apply only with `is_new`, so that existing topics remain reachable.
         """
         found = re.fullmatch(f"{_PROJECT}/{kind}/({_ID})", path[:1_000])
         if not found or (is_new and not re.match("(?!goog)[A-Za-z]..", found[2])):
@@ -50,7 +50,7 @@ class PubSubNames:
         return name
 
     def to_resource_name(self, kind: ResourceKind, stored: str) -> str:
-        """Return the resource name of a topic or queue, or "" if no resource name leads to it."""
+        """Return the Pub/Sub resource name of a topic or queue, or "" if Pub/Sub cannot name it."""
         project = self.project
         name = stored
         if found := re.fullmatch(r"pubsub\.([^.]+)\.(.+)", stored):
@@ -64,7 +64,10 @@ class PubSubNames:
     def resource_names_in(
         self, project: str, kind: ResourceKind, stored: Iterable[str]
     ) -> list[str]:
-        """Return the resource names that belong to `projects/P`. Raises Refusal."""
+        """Return the Pub/Sub names of those topics or queues in `stored` that belong to a project.
+
+        `project` has the form "projects/ID". Raises PubSubError if it is invalid.
+        """
         if not re.fullmatch(_PROJECT, project):
             raise invalid_argument(
                 f"The project {project[:300]!r} is invalid. Use projects/PROJECT."

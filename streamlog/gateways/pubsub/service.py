@@ -63,11 +63,16 @@ _STATUS_BY_NUMBER: Final = {each.value[0]: each for each in StatusCode}
 
 
 def grpc_handlers(clients: PubSubClients, project: str) -> list[grpc.GenericRpcHandler]:
-    """Return the handlers for a grpc.aio server. Names in `project` are stored without a prefix."""
+    """Return the handlers that serve the Pub/Sub API in a grpc.aio server.
+
+    The topics and subscriptions of `project` have the same names in the cluster. Others get a prefix.
+    """
     return [_Service(clients, PubSubNames(project))]
 
 
 class _Service(grpc.GenericRpcHandler):
+    """Routes the gRPC calls of Pub/Sub's Publisher and Subscriber services to their functions."""
+
     def __init__(self, clients: PubSubClients, names: PubSubNames) -> None:
         self._clients = clients
         self._names = names
@@ -114,7 +119,7 @@ class _Service(grpc.GenericRpcHandler):
 
     @asynccontextmanager
     async def _use_caller(self, context: _Context) -> AsyncIterator[PubSubCaller]:
-        """Yield the caller's view of the cluster, and end the call with the status of any error."""
+        """Yield the `PubSubCaller` for a call's login, and turn the block's errors into a gRPC status."""
         try:
             async with self._clients.use_client(context) as client:
                 if client not in self._callers:
@@ -132,7 +137,7 @@ class _Service(grpc.GenericRpcHandler):
             await _abort(context, PubSubError(_status_code_of(error), self._error_message(error)))
 
     def _error_message(self, error: ClientError) -> str:
-        """Return the message of an error of the cluster, with the names that the caller knows."""
+        """Return the message for a cluster's error, with Pub/Sub's names for topics and subscriptions."""
         message = plain_message(error)
         if isinstance(error, ConnectionLost):
             return f"The gateway cannot reach the cluster: {message}"

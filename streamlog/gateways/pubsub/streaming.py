@@ -42,7 +42,10 @@ class StreamingPullCall:
         self._write_lock = asyncio.Lock()
 
     async def run(self, requests: AsyncIterator[Proto]) -> None:
-        """Serve until the client closes its side. Raises Refusal or ClientError."""
+        """Deliver messages and handle acknowledgements until the client closes its side of the stream.
+
+        Raises PubSubError or ClientError.
+        """
         with self._caller.pull_budget.borrow(1):
             await self._caller.cached_subscription(self._queue)
             await self._context.send_initial_metadata(())
@@ -112,7 +115,7 @@ class StreamingPullCall:
             await self._write_response(response)
 
     async def _write_response(self, response: Proto) -> None:
-        """Send a response. Clients take the subscription's properties from every one."""
+        """Send a response with the subscription's properties, which clients read from every response."""
         subscription = await self._caller.cached_subscription(self._queue)
         properties = response.subscription_properties
         properties.exactly_once_delivery_enabled = subscription.enable_exactly_once_delivery

@@ -1,4 +1,4 @@
-"""Creates, changes and describes subscriptions. The methods raise Refusal or ClientError."""
+"""Creates, changes and describes subscriptions. The functions raise PubSubError or ClientError."""
 
 from __future__ import annotations
 
@@ -73,7 +73,10 @@ async def get(caller: PubSubCaller, request: Proto) -> Proto:
 
 
 async def update(caller: PubSubCaller, request: Proto) -> Proto:
-    """Change the fields of the mask, which may also name parts such as `retry_policy.minimum_backoff`."""
+    """Change the fields of a subscription that the request's `update_mask` names.
+
+    The mask may also name nested fields, such as `retry_policy.minimum_backoff`.
+    """
     queue = caller.queue_name_of(request.subscription.name)
     paths = request.update_mask.paths
     fields = {path.partition(".")[0] for path in paths}
@@ -103,7 +106,7 @@ async def update(caller: PubSubCaller, request: Proto) -> Proto:
 
 
 async def modify_push_config(caller: PubSubCaller, request: Proto) -> Proto:
-    """Accept only a configuration without an endpoint, which asks for pull delivery."""
+    """Answer ModifyPushConfig. Push delivery is not supported, so a push endpoint is refused."""
     if request.push_config.push_endpoint:
         raise unsupported_error("push subscriptions")
     await get(caller, request)
@@ -147,7 +150,7 @@ async def seek(caller: PubSubCaller, request: Proto) -> Proto:
 
 
 async def _describe_subscription(caller: PubSubCaller, queue: str) -> Proto:
-    """Describe a subscription, with no longer retention than its topic provides."""
+    """Return a queue's Pub/Sub subscription, with its retention capped at that of its topic."""
     described = await caller.admin.describe_queue(queue)
     found = definitions.subscription_of(described, caller.names)
     kept_ms = found.message_retention_duration.ToMilliseconds() or topics.RETENTION_MS_MIN
@@ -164,10 +167,11 @@ async def _describe_subscription(caller: PubSubCaller, queue: str) -> Proto:
 async def _ensure_retention(
     caller: PubSubCaller, topic: str, wanted_ms: int
 ) -> AsyncIterator[None]:
-    """Raise the topic's retention to `wanted_ms`, before and after the block stores a subscription.
+    """Raise a topic's retention to `wanted_ms`, before and after the block that stores a subscription.
 
-    The first step makes an interrupted call keep too much rather than too little. The second repairs a
-    concurrent change that could not see the subscription yet.
+    Raising it before ensures that an interrupted call keeps too many messages rather than too few.
+    Raising it afterwards undoes a concurrent reduction by a call that could not see the subscription
+    yet.
     """
     await topics.extend_retention(caller, topic, wanted_ms)
     yield

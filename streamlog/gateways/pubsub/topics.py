@@ -1,4 +1,4 @@
-"""Implements the service google.pubsub.v1.Publisher. Its methods raise Refusal or ClientError."""
+"""Implements the service google.pubsub.v1.Publisher. The functions raise PubSubError or ClientError."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ async def get(caller: PubSubCaller, request: Proto) -> Proto:
 
 
 async def update(caller: PubSubCaller, request: Proto) -> Proto:
-    """Change the retention, but not to less than a subscription of the topic needs."""
+    """Change a topic's retention, but not to less than one of its subscriptions needs."""
     name = caller.names.to_cluster_name("topics", request.topic.name)
     paths = request.update_mask.paths
     for path in paths or [""]:
@@ -115,7 +115,8 @@ async def list_subscriptions(caller: PubSubCaller, request: Proto) -> Proto:
 async def delete(caller: PubSubCaller, request: Proto) -> Proto:
     """Delete a topic, and pause its subscriptions so that they ignore a new topic of that name.
 
-    Comparing topic ids would need no second step, but a restored topic has a new id too.
+    Tying subscriptions to the topic's id would make pausing unnecessary. That is not done, because a
+    topic also gets a new id when it is restored from a backup.
     """
     name = caller.names.to_cluster_name("topics", request.topic)
     queues = await _queues_bound_to(caller, name)
@@ -157,7 +158,7 @@ async def publish(caller: PubSubCaller, request: Proto) -> Proto:
 
 
 async def extend_retention(caller: PubSubCaller, name: str, wanted_ms: int) -> None:
-    """Raise the retention of the topic with this name in the cluster, if it is below `wanted_ms`."""
+    """Raise a topic's retention to at least `wanted_ms`. `name` is its name in the cluster."""
     kept_ms = (await read_topic_config(caller, name)).effective_retention_ms if wanted_ms else 0
     if 0 < kept_ms < wanted_ms:
         try:
@@ -173,9 +174,9 @@ async def extend_retention(caller: PubSubCaller, name: str, wanted_ms: int) -> N
 async def _set_sufficient_retention(
     caller: PubSubCaller, name: str, wanted_ms: int, *, may_lower: bool
 ) -> int:
-    """Set the retention to `wanted_ms` or to the longest of a subscription, and return it.
+    """Set a topic's retention to `wanted_ms`, or longer if a subscription needs that, and return it.
 
-    A write may replace that of another gateway, so the subscriptions are read again after each one.
+    A write may overwrite that of another gateway, so the subscriptions are read again after each write.
     """
     kept_ms = 0
     while (needed_ms := max(wanted_ms, await _longest_retention_ms(caller, name))) > kept_ms:
@@ -195,7 +196,7 @@ async def _longest_retention_ms(caller: PubSubCaller, name: str) -> int:
 
 
 async def set_retention(caller: PubSubCaller, name: str, kept_ms: int, *, only_raise: bool) -> None:
-    """Change the retention of the topic with this name in the cluster."""
+    """Set a topic's retention to `kept_ms`. `name` is its name in the cluster."""
     config = {"retention.ms": kept_ms}
     stored = await caller.admin.alter_topic(name, config=config, only_raise=only_raise)
     kept_ms = TopicConfig.from_stored(stored).retention_ms
@@ -203,7 +204,7 @@ async def set_retention(caller: PubSubCaller, name: str, kept_ms: int, *, only_r
 
 
 async def read_topic_config(caller: PubSubCaller, name: str) -> TopicConfig:
-    """Return the settings of the topic with this name in the cluster."""
+    """Return a topic's settings. `name` is its name in the cluster."""
     config = (await caller.admin.describe_topic(name)).config
     return TopicConfig.from_stored({each.key: each.value for each in config if each.overridden})
 

@@ -29,10 +29,10 @@ BUFFERED_BYTES_MAX: Final = 64 << 20
 
 
 class RegistryApplication:
-    """The ASGI application of one gateway. It owns `logins`, and `aclose` ends both.
+    """The ASGI application that serves the schema registry's REST API.
 
     Args:
-        logins: The clients of the callers.
+        logins: Provides each caller's cluster client. `aclose` closes it too.
         anonymous: Who may call without being a user of the cluster, if the cluster allows that.
             It is "nobody", "local" for callers that address localhost or an IP address, or "anybody".
     """
@@ -104,7 +104,7 @@ class RegistryApplication:
             raise RestError(ConfluentErrorCode.FORBIDDEN, why)
 
     async def _read_body(self, request: Request, account: str, exit_stack: ExitStack) -> bytes:
-        """Return the body, which counts against the account's share until `exit_stack` closes."""
+        """Read a request's body, and charge it to the caller's memory limit until `exit_stack` closes."""
         body = bytearray()
         exit_stack.callback(lambda: self._memory_shares.release(account, len(body)))
         async for chunk in request.stream():
@@ -119,7 +119,7 @@ class RegistryApplication:
         return bytes(body)
 
     def _log_refusal(self, request: Request) -> None:
-        """Log a refused login, for which the cluster's audit log has only the gateway's address."""
+        """Log a refused login with the caller's address, which the cluster's audit log does not have."""
         address = _client_address(request)
         forwarded_for = request.headers.get("x-forwarded-for", "")
         self._log.warn("login_refused", address, address=address, forwarded_for=forwarded_for)

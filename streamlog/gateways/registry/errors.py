@@ -49,7 +49,7 @@ class ConfluentErrorCode(IntEnum):
 
     @property
     def http_status(self) -> int:
-        """The HTTP status."""
+        """The HTTP status of a response with this error code, which is the code's first three digits."""
         return int(str(self.value)[:3])
 
 
@@ -107,7 +107,10 @@ _VERSION_CODES: Final = {
 
 
 def as_rest_error(error: ClientError) -> RestError:
-    """Convert a client's error. One whose outcome is unknown never gets a status below 500."""
+    """Convert an error of the cluster client to an error of Confluent's REST API.
+
+    If it is unknown whether the request took effect, the HTTP status is always 500 or above.
+    """
     message = plain_message(error)
     if isinstance(error, ConnectionLost) and not error.indefinite:
         message = f"the gateway cannot reach the cluster: {message}"

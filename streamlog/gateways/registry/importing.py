@@ -28,7 +28,7 @@ _SUPPORTED_SETTINGS: Final = ("compatibilityLevel", "normalize")
 
 
 class SourceRegistry:
-    """Reads another registry over one HTTP connection. It follows no redirect and uses no proxy."""
+    """An HTTP client for the schema registry to import from. It uses no redirects and no proxy."""
 
     def __init__(self, url: str, authorization: str = "", ca_file: str | None = None) -> None:
         """Validate the arguments without connecting. Raises CommandFailed."""
@@ -61,7 +61,10 @@ class SourceRegistry:
         self._connection.close()
 
     async def get(self, kind: type[Any], *parts: object, deleted: bool = False) -> Any:
-        """Return the list or the dict at a path, or None if it is not found. Raises CommandFailed."""
+        """GET a path of the source registry, and return its JSON, or None for the status 404.
+
+        Raises CommandFailed for another error, or if the JSON is not of the type `kind`.
+        """
         path = "".join(f"/{quote(str(part), safe='')}" for part in parts)
         status, body = await asyncio.to_thread(self._get_blocking, path + "?deleted=true" * deleted)
         if status == 404:
@@ -89,7 +92,7 @@ class SourceRegistry:
 
 @dataclass(slots=True)
 class RegistryImportReport:
-    """The result of an import."""
+    """The numbers of subjects and versions that a schema import has copied, and its failures."""
 
     subjects: int = 0
     versions: int = 0
@@ -98,7 +101,10 @@ class RegistryImportReport:
 
 
 class RegistryImport:
-    """One run of an import. Its methods raise CommandFailed, or ClientError if the cluster fails."""
+    """Copies the subjects, versions and settings of another schema registry into the cluster.
+
+    The methods raise CommandFailed, or ClientError if the cluster fails.
+    """
 
     def __init__(self, source: SourceRegistry, admin: Admin) -> None:
         self._source = source
@@ -108,7 +114,7 @@ class RegistryImport:
         self._live_versions: dict[str, list[int]] = {}
 
     async def run(self, *, force: bool) -> RegistryImportReport:
-        """Put the cluster's registry into the mode IMPORT, and copy everything."""
+        """Put the cluster's registry into IMPORT mode, and copy all subjects, versions and settings."""
         subjects = await self._source.get(list, "subjects", deleted=True)
         if subjects is None or not all(isinstance(each, str) for each in subjects):
             raise CommandFailed("the URL has no list of subjects; give that of a schema registry")
@@ -197,7 +203,7 @@ class RegistryImport:
             self._report.failures.append(f"{what}: {', '.join(rest)} cannot be copied")
 
     def _record_failure(self, what: str, error: RestError | ClientError) -> None:
-        """Record a failure, or raise it if it would also affect everything that follows."""
+        """Add an error to the import's report, or raise it if the remaining steps would fail too."""
         if isinstance(error, ClientError) and (
             error.retriable or error.indefinite or is_refused_login(error)
         ):

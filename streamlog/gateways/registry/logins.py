@@ -15,10 +15,10 @@ from streamlog.model.shares import ANONYMOUS
 
 
 class RegistryLogins:
-    """The clients of all callers.
+    """Provides a cluster client for each caller of the registry, by its Authorization header.
 
-    Only the CA and the TLS switch of `trust` are used, because a login or a client certificate would
-    apply to every caller.
+    From `trust`, only the CA file and the TLS flag are used, because a login or a client certificate in
+    it would apply to every caller.
     """
 
     def __init__(self, trust: Security, connect: Callable[[Security], Admin]) -> None:
@@ -63,7 +63,10 @@ def _has_no_credentials(authorization: str) -> bool:
 
 
 def _security_from_header(trust: Security, authorization: str) -> Security:
-    """Return the settings for a header. Raises ValueError, whose text never quotes a secret."""
+    """Return a client's security settings, with the credentials of an Authorization header.
+
+    Raises ValueError, whose text never quotes a secret.
+    """
     scheme, _, value = authorization.partition(" ")
     if scheme.lower() == "bearer":
         return replace(trust, token=value)

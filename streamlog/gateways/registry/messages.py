@@ -37,7 +37,10 @@ def decode_body(body: bytes) -> dict[str, Any]:
 def typed_field(
     fields: Mapping[str, Any], name: str, kind: type[ValueT], code: ConfluentErrorCode
 ) -> ValueT | None:
-    """Return a field, or None if it is absent or null. Another type raises RestError."""
+    """Return a field of a JSON request, or None if it is absent or null.
+
+    Raises RestError with `code` if the field is not of the type `kind`.
+    """
     value = fields.get(name)
     if value is None or (
         type(value) is kind and (not isinstance(value, str) or is_utf8_encodable(value))
@@ -49,7 +52,7 @@ def typed_field(
 def choice_field(
     fields: Mapping[str, Any], name: str, words: tuple[str, ...], code: ConfluentErrorCode
 ) -> str | None:
-    """Return a field that holds one of the words in any case, or None if it is absent."""
+    """Return a request's field in upper case, or None. Raises RestError unless it is one of `words`."""
     value = typed_field(fields, name, str, code)
     if value is not None and value.upper() not in words:
         why = f'The field "{name}" is {value[:50]!r}. Use one of {", ".join(words)}.'
@@ -58,7 +61,10 @@ def choice_field(
 
 
 def number_field(fields: Mapping[str, Any], name: str, code: ConfluentErrorCode) -> int | None:
-    """Return an id or a version number. Clients send -1 or 0 for "none" and for "the latest"."""
+    """Return a request's field that holds a schema id or a version number, or None if it has none.
+
+    -1 and 0 also give None, because clients send them for "none" and for "the latest".
+    """
     value = typed_field(fields, name, int, code)
     if value is not None and not -1 <= value <= ID_AND_VERSION_MAX:
         raise RestError(code, f'The field "{name}" must be between 1 and {ID_AND_VERSION_MAX}.')
@@ -83,12 +89,12 @@ def parse_schema(fields: Mapping[str, Any]) -> SchemaDefinition:
 
 
 def has_content(value: object) -> bool:
-    """Return whether an optional field has a real value. Clients send objects of empty fields."""
+    """Return whether an optional JSON field is really set. An object of empty fields is not."""
     return any(value.values()) if isinstance(value, dict) else bool(value)
 
 
 def schema_json(schema: SchemaDefinition) -> dict[str, Any]:
-    """Return a schema's fields. As in Confluent's API, fields with their defaults are left out."""
+    """Return a schema as a JSON object of Confluent's API, without fields that have their defaults."""
     fields: dict[str, Any] = {}
     if schema.schema_type != "AVRO":
         fields["schemaType"] = schema.schema_type
@@ -101,7 +107,7 @@ def schema_json(schema: SchemaDefinition) -> dict[str, Any]:
 
 
 def version_json(found: RegisteredSchema) -> dict[str, Any]:
-    """Return the fields of a version and of its schema."""
+    """Return a subject's version, with its schema, as a JSON object of Confluent's API."""
     fields = {"subject": found.subject, "version": found.version, "id": found.schema_id}
     return {**fields, **schema_json(found.schema), **({"deleted": True} if found.deleted else {})}
 

@@ -20,7 +20,10 @@ _INTEGER: Final = re.compile(r"-?[0-9]{1,10}")
 
 @dataclass(frozen=True, slots=True)
 class RegistryCall:
-    """One request, and the client that has its caller's login. Its methods raise RestError."""
+    """One request to the registry's REST API, with the caller's admin client.
+
+    The methods raise RestError for an invalid request.
+    """
 
     admin: Admin
     path_variables: Mapping[str, str]
@@ -30,7 +33,7 @@ class RegistryCall:
 
     @property
     def subject(self) -> str:
-        """The subject in the path, or the name of the defaults if the path has none."""
+        """The subject in the URL's path or, if it has none, the name for the registry-wide defaults."""
         return self.path_variables.get("subject", ALL_SUBJECTS)
 
     @property
@@ -46,7 +49,7 @@ class RegistryCall:
 
     @property
     def schema_id(self) -> int:
-        """The id in the path."""
+        """The schema id in the URL's path."""
         text = self.path_variables["id"]
         if _INTEGER.fullmatch(text) and 0 <= int(text) <= ID_AND_VERSION_MAX:
             return int(text)
@@ -54,14 +57,17 @@ class RegistryCall:
 
     @property
     def wants_serialized(self) -> bool:
-        """Whether a Protobuf schema is wanted as a descriptor. Other formats are refused."""
+        """Whether the URL has `format=serialized`, which asks for a Protobuf schema as a descriptor.
+
+        Raises RestError for an unsupported format.
+        """
         if (name := self.query.get("format", "").lower()) in ("", "default", "serialized"):
             return name == "serialized"
         why = f'The format {name[:50]!r} is not supported. Leave it out, or use "serialized".'
         raise RestError(ConfluentErrorCode.BAD_REQUEST, why)
 
     def has_flag(self, *names: str) -> bool:
-        """Return whether one of these parameters is true."""
+        """Return whether any of these query parameters is set to "true"."""
         return any(self.query.get(name, "").lower() == "true" for name in names)
 
     def paginate(self, items: Sequence[ItemT]) -> Sequence[ItemT]:
@@ -75,7 +81,7 @@ class RegistryCall:
         return items[max(offset, 0) :][: limit if limit > 0 else None]
 
     def paginate_versions(self, versions: list[SubjectVersion]) -> Sequence[SubjectVersion]:
-        """Return the page of a listing that can be limited to soft-deleted versions."""
+        """Return the requested page of versions, with only soft-deleted ones if the URL asks for that."""
         only = self.has_flag(*_DELETED_ONLY_FLAGS)
         return self.paginate([each for each in versions if each.deleted or not only])
 
@@ -201,7 +207,11 @@ async def _check_compatibility(call: RegistryCall) -> object:
 async def _read_subject_config(
     call: RegistryCall, code: ConfluentErrorCode, *names: str
 ) -> SubjectConfig:
-    """Return the settings that apply. Raises `code` if a subject has none of its own by these names."""
+    """Return the effective settings of the request's subject.
+
+    Raises RestError with `code` if the subject overrides none of the settings `names`, unless the
+    request accepts the global defaults.
+    """
     config = await call.admin.get_subject_config(call.subject)
     inherits = call.subject == ALL_SUBJECTS or call.has_flag("defaultToGlobal")
     if not inherits and not any(name in config.overridden for name in names):

@@ -107,7 +107,10 @@ class _HttpExchange:
 
 
 class SqsApplication:
-    """The ASGI application of one gateway. It watches the keys file until `aclose` is called."""
+    """The ASGI application that serves the APIs of SQS and SNS.
+
+    It reloads the file of API keys in the background until `aclose` is called.
+    """
 
     def __init__(self, keys: GatewayKeys, connections_max: int = CONNECTIONS_MAX) -> None:
         report = asyncio.get_running_loop().call_exception_handler
@@ -132,7 +135,7 @@ class SqsApplication:
         """Set when the gateway stops, so that long polls are answered at once."""
 
     async def aclose(self) -> None:
-        """End the tasks that outlive calls."""
+        """Stop the background tasks, and save the delivery positions of the SNS subscriptions."""
         await self._tasks.close()
         with suppress(TimeoutError):
             async with asyncio.timeout(SAVE_TIMEOUT_S):
@@ -209,7 +212,10 @@ class SqsApplication:
         return await ACTIONS[service][action](call)
 
     def _log_refusal(self, exchange: _HttpExchange, error: AwsError) -> None:
-        """Log a refused login. The cluster's audit log lacks it, or has only the gateway's address."""
+        """Log a refused login with the caller's address.
+
+        The cluster's audit log either lacks the attempt, or has only the gateway's address.
+        """
         key_id = exchange.signature.key_id if exchange.signature else ""
         self._log.warn(
             "login_refused",
@@ -222,7 +228,10 @@ class SqsApplication:
         )
 
     async def _authenticate(self, exchange: _HttpExchange) -> AwsSignature:
-        """Read the body and verify the signature. Refuse before reading if the headers suffice."""
+        """Read a request's body, and verify its AWS signature. Raises AwsError.
+
+        A request with no signature or an unknown key is refused before its body is read.
+        """
         request = exchange.request
         signature = exchange.signature
         if not self._keys.verifies_signatures:
@@ -260,7 +269,10 @@ class SqsApplication:
             self._charge_body_memory(exchange, account)
 
     def _charge_body_memory(self, exchange: _HttpExchange, account: str) -> None:
-        """Count the body as it is now against an account. Raises AwsError if it does not fit."""
+        """Charge the request body's current size to an account's share of the gateway's memory.
+
+        This replaces the earlier charge for the request. Raises AwsError if the share is exceeded.
+        """
         self._memory_shares.release(exchange.account, exchange.charged_bytes)
         exchange.account = account
         exchange.charged_bytes = 0
@@ -283,9 +295,9 @@ async def _decode_form(store: ResourceStore, form: bytes) -> dict[str, Any]:
 
 
 def _request_origin(request: Request) -> str:
-    """Return the scheme and host that the caller used.
+    """Return the scheme and host by which the caller addressed the gateway, for building queue URLs.
 
-    The headers need not be trusted, because the result is sent only to that caller.
+    Forged headers do no harm, because the result is sent only to that caller.
     """
     scheme = (
         "https" if request.headers.get("x-forwarded-proto") == "https" else request.scope["scheme"]

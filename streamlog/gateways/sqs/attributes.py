@@ -140,8 +140,9 @@ SUBSCRIPTION_RULES: Final[Mapping[str, AttributeRule]] = {
 def validate_attributes(
     rules: Mapping[str, AttributeRule], requested_values: Mapping[str, str], service: str
 ) -> dict[str, str]:
-    """Validate attributes and return their stored form, in which empty means unset. Raises
-    AwsError.
+    """Validate the attributes of a queue, topic or subscription, and return them normalized.
+
+    An empty value means that the attribute is unset. Raises AwsError.
     """
     found = {}
     for name, value in requested_values.items():

@@ -81,9 +81,10 @@ class AwsCall:
         return queue
 
     async def requested_topic(self, parameter: str = "TopicArn") -> AwsResource:
-        """Return the topic that the request names.
+        """Return the SNS topic whose ARN is in the request's `parameter`.
 
-        The cache is not used, so that a new subscription takes effect at every gateway immediately.
+        The topic is never taken from the cache, so that a new subscription takes effect at every
+        gateway immediately.
         """
         if not (name := name_in_arn(SNS, arn := self.parameters.required_text(parameter))):
             raise invalid_parameter(parameter, arn, f"It must look like {self.arn(SNS, 'NAME')}")
@@ -138,7 +139,10 @@ class AwsCall:
         check: Callable[[AwsParameters], T],
         execute: Callable[[list[T]], Awaitable[Sequence[ActionResult | Failure]]],
     ) -> ActionResult:
-        """Execute the entries that pass `check`, and report each entry's success or failure."""
+        """Run a batch request, and return the response that lists the successful and the failed entries.
+
+        `check` validates each entry, and `execute` gets the valid ones together.
+        """
         outcomes: dict[str, ActionResult | Failure] = {}
         checked = {}
         for id_, entry in entries.items():
@@ -192,7 +196,7 @@ def check_batch_size(entries: Mapping[str, AwsParameters], body: str, most_bytes
 
 
 def tag_labels(tags: Mapping[str, str | None]) -> dict[str, str | None]:
-    """Validate tags and convert them to labels. A value of None removes the tag."""
+    """Validate AWS tags, and convert them to the queue labels that store them. None removes a tag."""
     for key, value in tags.items():
         if not 1 <= len(key) <= 128:
             raise bad_tag_key_error()

@@ -31,7 +31,11 @@ _STORED_EPOCH: Final = re.compile(r"([0-9a-f]*),([01]),([0-9]{1,19}),([0-9]{1,19
 
 
 class DeduplicationEpoch(NamedTuple):
-    """A period in which record ids were derived in one way. The first epoch has an empty name."""
+    """A period between two purges or changes of the deduplication scope of a FIFO queue or topic.
+
+    Within it, a message always gets the same record id, by which the cluster drops duplicates. The
+    first epoch has an empty name.
+    """
 
     name: str
     is_per_group: bool
@@ -39,7 +43,7 @@ class DeduplicationEpoch(NamedTuple):
     ended_ms: int = 0
 
     def record_id(self, message: AwsMessage) -> str:
-        """Return the id that the message has in this epoch."""
+        """Return the record id by which the cluster deduplicates this FIFO message during this epoch."""
         group = message.group_id if self.is_per_group else b""
         suffix = f" {self.name}".encode() if self.name else b""
         token = message.system["MessageDeduplicationId"].encode()
@@ -47,7 +51,7 @@ class DeduplicationEpoch(NamedTuple):
 
 
 def current_epoch(resource: AwsResource) -> DeduplicationEpoch:
-    """Return the epoch of the messages that are sent now."""
+    """Return the deduplication epoch that applies to messages sent to a FIFO queue or topic now."""
     is_per_group = any(
         resource.attribute(name).lower() == "messagegroup" for name in SCOPE_ATTRIBUTES
     )
@@ -57,7 +61,7 @@ def current_epoch(resource: AwsResource) -> DeduplicationEpoch:
 
 
 def earlier_epochs(resource: AwsResource, now_ms: int) -> list[DeduplicationEpoch]:
-    """Return the ended epochs whose ids the topic may still remember, oldest first."""
+    """Return the past deduplication epochs whose messages may still have duplicates, oldest first."""
     stored = _STORED_EPOCH.findall(resource.description.labels.get(_EARLIER_EPOCHS_LABEL, ""))
     epochs = [
         DeduplicationEpoch(name, flag == "1", int(end), int(ms)) for name, flag, end, ms in stored
@@ -67,7 +71,10 @@ def earlier_epochs(resource: AwsResource, now_ms: int) -> list[DeduplicationEpoc
 
 
 def changes_scope(resource: AwsResource, attributes: dict[str, str], now_ms: int) -> bool:
-    """Return whether setting these attributes ends the epoch. Raises AwsError if too many have ended."""
+    """Return whether setting these attributes changes a FIFO queue's or topic's deduplication scope.
+
+    Raises AwsError if the scope has changed too often in the last few minutes.
+    """
     is_per_group = current_epoch(resource).is_per_group
     scopes = [attributes[name].lower() for name in SCOPE_ATTRIBUTES if name in attributes]
     if all((scope == "messagegroup") == is_per_group for scope in scopes):
@@ -79,7 +86,10 @@ def changes_scope(resource: AwsResource, attributes: dict[str, str], now_ms: int
 
 
 def end_epoch_labels(resource: AwsResource, end_offset: int, now_ms: int) -> LabelChanges:
-    """Return the labels that start a new epoch and keep the ids below `end_offset` in force."""
+    """Return the label changes that start a new deduplication epoch, after a change of the scope.
+
+    New messages are still checked for duplicates among those below `end_offset`.
+    """
     ended = current_epoch(resource)._replace(end_offset=end_offset, ended_ms=now_ms)
     texts = (
         f"{each.name},{each.is_per_group:d},{each.end_offset},{each.ended_ms}"
@@ -89,5 +99,5 @@ def end_epoch_labels(resource: AwsResource, end_offset: int, now_ms: int) -> Lab
 
 
 def forget_ids_labels() -> LabelChanges:
-    """Return the labels that start a new epoch, in which no earlier message is seen as a duplicate."""
+    """Return the label changes that reset deduplication, so that earlier messages can be sent again."""
     return {_CURRENT_EPOCH_LABEL: token_hex(4), _EARLIER_EPOCHS_LABEL: None}

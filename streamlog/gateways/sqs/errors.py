@@ -69,7 +69,7 @@ class AwsError(Exception):
         self.fault = "Sender" if self.status < 500 else "Receiver"
 
     def code(self, service: str) -> str:
-        """Return the error's code in the query protocol, which is the name that most programs see."""
+        """Return the error's code in AWS's query protocol, which is the name that most programs see."""
         return _QUERY_ERROR_CODES.get(service, {}).get(self.name, self.name)
 
 
@@ -90,7 +90,7 @@ def no_queue_error() -> AwsError:
 
 
 async def result_or_error(call: Awaitable[T]) -> T | ClientError:
-    """Return the call's result, or its error instead of raising it."""
+    """Await a call, and return its result, or the ClientError that it raised."""
     try:
         return await call
     except ClientError as error:

@@ -48,7 +48,7 @@ _NO_OWNER_PROBLEM: Final = (
 
 @dataclass(slots=True)
 class _TopicState:
-    """The state that one gateway keeps for a topic."""
+    """A gateway's delivery state for one SNS topic: its deliverers, and when it was last checked."""
 
     created_at_ms: int
     deliverers: dict[str, SubscriptionDeliverer] = field(default_factory=dict)
@@ -59,7 +59,10 @@ class _TopicState:
 
 
 class FanOut:
-    """Runs one gateway's deliveries from SNS topics to subscriptions, and stores their positions."""
+    """Copies the messages of SNS topics to their subscribed SQS queues, in the background.
+
+    It also saves the offset up to which each subscription has been delivered.
+    """
 
     def __init__(self, keys: GatewayKeys, tasks: Tasks, log: GatewayLog) -> None:
         self._keys = keys
@@ -71,7 +74,10 @@ class FanOut:
     async def deliver_published(
         self, topic: AwsResource, to: Iterable[SnsSubscription], end_offset: int
     ) -> None:
-        """Deliver the messages below an offset to these subscriptions, and wait briefly for that."""
+        """Start delivering a topic's messages below `end_offset` to the subscriptions in `to`.
+
+        Wait up to PUBLISH_WAIT_S for the deliveries, which then continue in the background.
+        """
         deliverers = [self._deliverer_for(topic, each) for each in to]
         for each in deliverers:
             self._start_delivery(each, end_offset)
@@ -85,15 +91,15 @@ class FanOut:
                 each.is_late |= each.is_running and each.position < end_offset
 
     def mark_changed(self, topic: AwsResource) -> None:
-        """Make the next sweep check a topic, because a subscription may have a new owner."""
+        """Make the next periodic scan examine this topic, because a subscription may have a new owner."""
         self._topic_state(topic).idle_fingerprint = None
 
     async def relies_on_publishers(self, topic: AwsResource, subscription: SnsSubscription) -> bool:
-        """Return whether a subscription is delivered with each publisher's permissions.
+        """Return whether a subscription has no owner, and is served with each publisher's permissions.
 
-        Earlier releases created such subscriptions, which have no owner. A user could forge their
-        labels with a native client, and so use the permissions of publishers. The labels are
-        therefore honored only where an earlier release can have written them.
+        Earlier releases created such subscriptions. A user could forge one by writing the topic's
+        labels with a native client, and so use the permissions of publishers. Such a subscription is
+        therefore honored only where an earlier release can have written it.
         """
         if subscription.owner or await self._keys.stores_of_owner(""):
             return False
@@ -122,9 +128,9 @@ class FanOut:
             return str(error)
 
     async def sweep_forever(self) -> None:
-        """Check all topics for undelivered messages periodically, until the task is cancelled.
+        """Scan all SNS topics for undelivered messages periodically, until the task is cancelled.
 
-        It does so under each user's login, because the gateway has no login of its own.
+        The scan runs under each user's login, because the gateway has no login of its own.
         """
         while True:
             for store in {each.user: each for each in await self._keys.accepted_stores()}.values():
@@ -139,7 +145,7 @@ class FanOut:
             }
 
     async def save_all_positions(self) -> None:
-        """Store all positions, so that the next gateway repeats nothing."""
+        """Save every subscription's delivery offset, so that the next gateway delivers nothing twice."""
         await asyncio.gather(*(self._save_positions(each) for each in self._topics.values()))
 
     async def _sweep(self, store: ResourceStore) -> None:
@@ -188,7 +194,10 @@ class FanOut:
             known.swept_at_s = -TOPIC_IDLE_S
 
     async def _save_positions(self, topic: _TopicState) -> bool:
-        """Store each owner's positions under that owner's login. Return whether all are stored."""
+        """Save the delivery offsets of a topic's subscriptions, each with its owner's login.
+
+        Return whether all were saved.
+        """
         by_store: dict[ResourceStore, list[SubscriptionDeliverer]] = {}
         for each in [*topic.deliverers.values()]:
             with suppress(DeliveryBlocked):

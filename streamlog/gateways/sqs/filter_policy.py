@@ -36,6 +36,8 @@ FilterPredicate = Callable[[Any], bool]
 
 
 class _CompiledPolicy(NamedTuple):
+    """A part of an SNS filter policy as a predicate, with its numbers of keys and of combinations."""
+
     test: FilterPredicate
     keys: int
     combinations: int
@@ -67,7 +69,10 @@ def attribute_values(attributes: Mapping[str, MessageAttribute]) -> dict[str, An
 
 
 def _compile_object(policy: object, on_body: bool, level: int, depth: int) -> _CompiledPolicy:
-    """Compile one object of a policy. `level` counts nested keys, and `depth` also counts each $or."""
+    """Compile one JSON object of an SNS filter policy to a predicate that requires all its keys.
+
+    `level` is how deeply the object is nested under keys. `depth` also counts each `$or` around it.
+    """
     if not isinstance(policy, dict) or not policy or depth > DEPTH_MAX:
         raise _invalid_policy_error(
             f"It must be made of objects with keys, at most {DEPTH_MAX} deep"

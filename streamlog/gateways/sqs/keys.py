@@ -36,9 +36,9 @@ def read_keys(path: Path) -> dict[str, str]:
 
 
 class GatewayKeys:
-    """The API keys of a keys file, each with its cluster access. An invalid file raises ValueError.
+    """The API keys that may call the gateway, read from a file, with a cluster client for each key.
 
-    Without a file, every caller uses the gateway's own login.
+    Without a file, every caller uses the gateway's own login. An invalid file raises ValueError.
     """
 
     def __init__(self, path: Path | None, connect: Callable[[str | None], Client]) -> None:
@@ -63,9 +63,10 @@ class GatewayKeys:
         return self._secrets[key_id]
 
     def store_for(self, key_id: str) -> ResourceStore:
-        """Return the store of a key. Use it for a caller only once its signature is verified.
+        """Return the `ResourceStore` that accesses the cluster with this API key.
 
-        Raises AwsError if the file has no such key.
+        Use it for a caller only once the request's signature is verified. Raises AwsError if the file
+        has no such key.
         """
         secret = self.secret_of(key_id) if self.verifies_signatures else None
         if secret not in self._stores:
@@ -74,7 +75,7 @@ class GatewayKeys:
         return self._stores[secret]
 
     async def accepted_stores(self) -> list[ResourceStore]:
-        """Return the stores of all keys that the cluster accepts, in the order of the file."""
+        """Return a `ResourceStore` for each API key that the cluster accepts, in the file's order."""
         stores = [
             self.store_for(each) for each in (self._secrets if self.verifies_signatures else [""])
         ]
@@ -88,9 +89,9 @@ class GatewayKeys:
         return [each for each in stores if each.user is not None]
 
     async def stores_of_owner(self, owner: str) -> list[ResourceStore]:
-        """Return the stores whose login is the given principal.
+        """Return a `ResourceStore` for each valid API key of the principal `owner`.
 
-        A gateway without keys has one login for all callers, which also acts where there is no owner.
+        A gateway without keys has one login for all callers, which is also returned for an empty `owner`.
         """
         logins = await self.accepted_stores()
         return [
@@ -98,7 +99,10 @@ class GatewayKeys:
         ]
 
     async def check_cluster_access(self) -> None:
-        """Raise ClientError or ValueError if there is a problem that would affect every caller."""
+        """Check that the gateway has keys and can reach the cluster. Raises ClientError or ValueError.
+
+        A single refused key is not an error, because other keys may be valid.
+        """
         if not self.verifies_signatures:
             await self.store_for("").list_names(SQS)
         elif not self._secrets:

@@ -57,7 +57,7 @@ class MessageAttribute(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class AwsMessage:
-    """A message of SQS or SNS. Unknown fields are empty."""
+    """The body, attributes and message group of an SQS or SNS message. An absent field is empty."""
 
     body: bytes
     attributes: Mapping[str, MessageAttribute] = field(default_factory=dict)
@@ -86,7 +86,7 @@ class AwsMessage:
 
 
 class StoredAwsMessage(NamedTuple):
-    """A message that was read from a queue, with its id and history."""
+    """An SQS or SNS message decoded from a record, with its id, send time and dead-letter origin."""
 
     message: AwsMessage
     id: str
@@ -97,7 +97,7 @@ class StoredAwsMessage(NamedTuple):
 
 
 def message_from_record(record: ConsumerRecord, *, is_fifo: bool) -> StoredAwsMessage:
-    """Decode a record as a message, even if a native client wrote it."""
+    """Decode a record as an SQS or SNS message, even if a native client wrote it."""
     headers = {name: value for name, value in record.headers if value is not None}
     system = {
         name.removeprefix(_SYSTEM_HEADER_PREFIX): value.decode(errors="replace")
@@ -125,12 +125,12 @@ def message_from_record(record: ConsumerRecord, *, is_fifo: bool) -> StoredAwsMe
 
 
 def derived_id(*parts: object) -> str:
-    """Return a UUID that depends only on the parts."""
+    """Return a deterministic UUID, which is a hash of the arguments."""
     return str(UUID(bytes=sha256(repr(parts).encode()).digest()[:16], version=4))
 
 
 def sequence_number(offset: int) -> str:
-    """Return an offset's SequenceNumber, whose fixed width makes it sort as text too."""
+    """Format an offset as a FIFO SequenceNumber, whose fixed width makes it sort as text too."""
     return str(10**19 + offset)
 
 
@@ -159,9 +159,10 @@ def _is_attribute_name(name: str) -> bool:
 def parse_message_attributes(
     parameters: AwsParameters, most: int, bad_number: str
 ) -> dict[str, MessageAttribute]:
-    """Return the MessageAttributes of a request.
+    """Validate and return a request's MessageAttributes, of which there may be `most`.
 
-    Raises AwsError. The two services name the error for a bad Number differently: it is `bad_number`.
+    Raises AwsError. `bad_number` is the error's name for an invalid Number, which differs between SQS
+    and SNS.
     """
     raw_attributes = parameters.structure_map("MessageAttributes")
     if len(raw_attributes) > most:

@@ -50,7 +50,7 @@ _NO_REPORT_REASON: Final = (
 
 
 def _tasks_of_queue(call: AwsCall, source: AwsResource) -> dict[str, dict[str, Any]]:
-    """Return the tasks of a queue by id, newest first."""
+    """Return the status of a dead-letter queue's message move tasks by id, newest first."""
     reports = sorted(source.labels_with_prefix(_TASK_LABEL_PREFIX).items(), reverse=True)
     unsaved = call.move_tasks.unsaved_reports
     tasks = {id_: json.loads(unsaved.get((source.name, id_), text)) for id_, text in reports}
@@ -68,7 +68,7 @@ def _tasks_of_queue(call: AwsCall, source: AwsResource) -> dict[str, dict[str, A
 
 
 class _MoveTask:
-    """One running move task."""
+    """A running SQS message move task, which moves a dead-letter queue's messages to other queues."""
 
     def __init__(
         self, call: AwsCall, source: AwsResource, origins: list[str], task: dict[str, Any], end: int
@@ -88,7 +88,10 @@ class _MoveTask:
         )
 
     async def run(self, share: ExitStack) -> None:
-        """Move the messages, give back the user's `share` of the running tasks, and report."""
+        """Move the messages, and save the task's final status.
+
+        `share` holds the task's slot in the user's limit on running tasks, and is released afterwards.
+        """
         end = {"Status": "FAILED", "FailureReason": _GATEWAY_STOPPED_REASON}
         try:
             with share:
@@ -106,7 +109,7 @@ class _MoveTask:
                 )
 
     async def _move_all(self) -> str:
-        """Return the final status."""
+        """Move messages at the task's rate until none are left, and return "COMPLETED" or "CANCELLED"."""
         task = self._task
         reported_s = time.monotonic()
         per_second = task["MaxNumberOfMessagesPerSecond"] or PER_SECOND_MAX
@@ -137,9 +140,11 @@ class _MoveTask:
         raise AwsError("MessagesInFlight", why)
 
     async def _is_idle(self, *, has_newer: bool) -> bool:
-        """Return whether no old message can be in flight, after a receive that brought none.
+        """Return whether the queue has no message left that predates the task, not even in flight.
 
-        The queue delivers its oldest messages first, so those that wait behind a newer one are newer.
+        Call this after a receive that returned no such message. `has_newer` says that it returned later
+        ones. The queue delivers its oldest messages first, so all that are still waiting are then later
+        too.
         """
         if (source := await self._store.find(SQS, self._source.name)) is None:
             raise no_queue_error()
@@ -147,7 +152,10 @@ class _MoveTask:
         return not hidden and (has_newer or not visible_message_count(source))
 
     async def _move_old_messages(self, found: list[ReceivedSqsMessage]) -> int:
-        """Move the messages from before the task's start, release all others, and count the former."""
+        """Move the received messages that predate the task, and return how many they are.
+
+        Later messages are released back to the queue.
+        """
         old = [(each, decoded) for each, decoded in found if each.record.offset < self._end_offset]
         left = [each for each, _ in found if each.record.offset >= self._end_offset]
         try:
@@ -174,10 +182,10 @@ class _MoveTask:
             self._task[_MOVED_FIELD] += len(part)
 
     def _destination_of(self, received: ReceivedSqsMessage) -> str:
-        """Return the name of the queue that a message goes to, or "" if there is none.
+        """Return the name of the queue to which a dead letter should move, or "" if there is none.
 
-        The origin must be a real source queue, because any writer to the topic could forge that
-        header.
+        The default is the queue that its header names as its origin. That must really use this
+        dead-letter queue, because any writer to the topic could forge the header.
         """
         _, decoded = received
         origin = decoded.source_queue.removeprefix(f"{SQS}.")
@@ -186,9 +194,9 @@ class _MoveTask:
 
 
 def _moved_copy(to: AwsResource, received: ReceivedSqsMessage) -> AwsMessage:
-    """Return the new message that replaces a moved one.
+    """Return the copy of a dead letter to send to the queue that it moves to.
 
-    For a FIFO queue, its deduplication id differs from the original's, but is the same on every
+    For a FIFO queue, the copy's deduplication id differs from the original's, but is the same on every
     retry.
     """
     delivery, decoded = received

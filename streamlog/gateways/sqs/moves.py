@@ -11,7 +11,7 @@ UNSAVED_MAX: Final = 1_000
 
 
 class LocalMoveTasks:
-    """The move tasks of one gateway."""
+    """A gateway's limit on running SQS message move tasks, and their results that it could not save."""
 
     def __init__(self) -> None:
         self.running_shares = SharedLimit(RUNNING_MAX)
@@ -19,7 +19,10 @@ class LocalMoveTasks:
         """The final reports that could not be stored in the cluster, by queue and task id."""
 
     def keep_unsaved_report(self, queue: str, task_id: str, report: str) -> None:
-        """Remember a final report, and forget the oldest one if there are too many."""
+        """Keep a move task's final status in memory, because it could not be saved in the cluster.
+
+        The oldest is forgotten if there are too many.
+        """
         self.unsaved_reports[queue, task_id] = report
         if len(self.unsaved_reports) > UNSAVED_MAX:
             del self.unsaved_reports[next(iter(self.unsaved_reports))]

@@ -49,7 +49,7 @@ class SnsNotification:
 
     @classmethod
     def from_record(cls, topic: AwsResource, record: ConsumerRecord) -> SnsNotification:
-        """Decode a record of the topic, whoever wrote it."""
+        """Decode a record of an SNS topic as a notification, even if a native client wrote it."""
         found = message_from_record(record, is_fifo=topic.is_fifo)
         return cls(found.message, found.id, record.offset, record.timestamp_ms, topic.is_fifo)
 
@@ -58,12 +58,12 @@ class SnsNotification:
         return subscription.tag in self.message.system.get(RECIPIENTS_ATTRIBUTE, "")
 
     def copy_id(self, subscription: SnsSubscription) -> str:
-        """Return the record id of the copy for a subscription."""
+        """Return the id that deduplicates this message when it is delivered to a subscription's queue."""
         return derived_id(self.id, self.offset, subscription.id)
 
     @cached_property
     def raw_copy(self) -> AwsMessage:
-        """The copy for a subscription with RawMessageDelivery."""
+        """The message to send to the queue of a subscription that has RawMessageDelivery."""
         system = self.message.system
         return replace(
             self.message, system={key: system.get(key, "") for key in _COPIED_SYSTEM_ATTRIBUTES}
@@ -71,7 +71,7 @@ class SnsNotification:
 
     @cached_property
     def envelope_copy(self) -> AwsMessage:
-        """The copy in SNS's JSON envelope, for a subscription without RawMessageDelivery."""
+        """The message wrapped in SNS's JSON envelope, for a subscription without RawMessageDelivery."""
         message = self.message
         attributes = {k: {"Type": v.type, "Value": v.text} for k, v in message.attributes.items()}
         published = datetime.fromtimestamp(0, UTC) + timedelta(milliseconds=self.published_ms)
@@ -90,10 +90,10 @@ class SnsNotification:
 
 
 def split_into_steps(notifications: Sequence[SnsNotification]) -> Iterator[list[SnsNotification]]:
-    """Split messages into steps that are delivered one after the other.
+    """Split notifications into consecutive batches with at most one message per FIFO message group.
 
-    A step has at most one message of each FIFO group. If a copy fails, no later message of its group
-    has been sent, so trying again cannot change the order.
+    The batches are delivered one after the other. So if a delivery fails, no later message of its group
+    has been sent, and trying again cannot change the order.
     """
     step = list[SnsNotification]()
     groups = set[bytes]()
@@ -111,11 +111,11 @@ def split_into_steps(notifications: Sequence[SnsNotification]) -> Iterator[list[
 async def deliver_step(
     store: ResourceStore, subscription: SnsSubscription, step: Sequence[SnsNotification]
 ) -> str:
-    """Store the copies of one step with the permissions of `store`. Raises ClientError.
+    """Send a batch of notifications to a subscription's SQS queue, with the login of `store`.
 
-    A copy goes to the subscription's dead-letter queue if its queue does not exist or the copy is too
-    large. Copies that neither queue can take are dropped, as at AWS. Returns a text that says how many
-    were dropped and why, which is empty if none were.
+    A message goes to the subscription's dead-letter queue if the main queue does not exist or the
+    message is too large. Messages that neither queue can take are dropped, as at AWS. Return a text
+    that says how many were dropped and why, or "" if none were. Raises ClientError.
     """
     is_raw = subscription.fields.get("RawMessageDelivery") == "true"
     left = list(step)
@@ -151,7 +151,10 @@ async def deliver_step(
 async def destination_problem(
     store: ResourceStore, topic: AwsResource, subscription: SnsSubscription
 ) -> str:
-    """Return which of a subscription's queues cannot take copies, if any. Raises ClientError."""
+    """Explain why a subscription's queue or dead-letter queue cannot receive messages, or return "".
+
+    Raises ClientError.
+    """
     causes = list[str]()
     usable = list[str]()
     for name, title in _destinations_with_titles(subscription):

@@ -17,9 +17,10 @@ T = TypeVar("T")
 
 
 class AwsParameters:
-    """The parameters of a request, under their names in the JSON protocol.
+    """The parameters of an SQS or SNS request, with typed getters that raise AwsError.
 
-    An empty parameter counts as absent, unless a number is expected.
+    They have the names of AWS's JSON protocol. An empty parameter counts as absent, unless a number is
+    expected.
     """
 
     def __init__(self, values: Mapping[str, Any]) -> None:
@@ -59,11 +60,11 @@ class AwsParameters:
         }
 
     def structures(self, name: str) -> list[AwsParameters]:
-        """Return a parameter that is a list of structures."""
+        """Return a parameter that is a list of nested objects, such as the Entries of a batch."""
         return [AwsParameters(_require_type(name, each, dict)) for each in self._get(name, list)]
 
     def structure_map(self, name: str) -> dict[str, AwsParameters]:
-        """Return a parameter that maps names to structures."""
+        """Return a parameter that maps names to nested objects, such as MessageAttributes."""
         items = self._get(name, dict).items()
         return {
             _require_text(name, key): AwsParameters(_require_type(key, each, dict))

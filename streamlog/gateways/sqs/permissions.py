@@ -49,7 +49,10 @@ def default_topic_policy(arn: str) -> dict[str, Any]:
 
 
 async def _policy_without_label(call: AwsCall) -> tuple[AwsResource, dict[str, Any], bool]:
-    """Return the resource, its policy without the Label's statement, and whether it had one."""
+    """Remove the statement that the request's Label names from a copy of a queue's or topic's Policy.
+
+    Return the queue or topic, the resulting policy, and whether there was such a statement.
+    """
     resource = await (call.requested_queue() if call.service == SQS else call.requested_topic())
     arn = call.arn(call.service, resource.name)
     label = call.parameters.required_text("Label")

@@ -54,7 +54,7 @@ _SQS_ELEMENTS: Final = {
 
 
 class EncodedAwsResponse(NamedTuple):
-    """An HTTP response."""
+    """An HTTP response of SQS or SNS, after encoding as JSON or XML."""
 
     body: bytes
     status: int
@@ -69,7 +69,10 @@ def decode_json(body: bytes) -> dict[str, Any]:
 
 
 def decode_form(form: bytes) -> dict[str, Any]:
-    """Decode a request of the query protocol to the JSON protocol's shape. Raises AwsError."""
+    """Decode a form of AWS's query protocol into nested values like those of its JSON protocol.
+
+    Raises AwsError.
+    """
     tree: dict[str, Any] = {}
     try:
         fields = parse_qsl(form.decode(), True, errors="strict", max_num_fields=FIELDS_MAX)

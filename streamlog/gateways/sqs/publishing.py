@@ -45,7 +45,10 @@ _DEDUPLICATION_ID: Final = "MessageDeduplicationId"
 
 @dataclass
 class _FilterInput:
-    """A message as filter policies see it. Each view is computed at most once."""
+    """A published message that is tested against SNS filter policies.
+
+    Its body and its attributes are each parsed at most once, however many policies there are.
+    """
 
     message: AwsMessage
     store: ResourceStore
@@ -53,7 +56,7 @@ class _FilterInput:
     def passes(self, subscription: SnsSubscription) -> bool:
         """Return whether the message passes the subscription's filter policy.
 
-        No message passes a policy that a native client has made invalid.
+        If the stored policy is invalid, because a native client has changed it, no message passes.
         """
         if not (text := subscription.fields.get("FilterPolicy")):
             return True
@@ -73,7 +76,10 @@ class _FilterInput:
 
 
 def _check_fifo_parameters(topic: AwsResource, parameters: AwsParameters) -> None:
-    """Validate the parameters that depend on the topic's type. An error fails the whole batch."""
+    """Check MessageGroupId and MessageDeduplicationId against the topic's type, FIFO or standard.
+
+    An error fails the whole batch request.
+    """
     if not topic.is_fifo and parameters.text(_DEDUPLICATION_ID):
         why = f"The request includes {_DEDUPLICATION_ID} parameter that is not valid for this topic type"
     elif topic.is_fifo and not parameters.text("MessageGroupId"):
@@ -177,9 +183,9 @@ async def _deliver_directly(
     topic: AwsResource,
     published: list[tuple[AwsMessage, SentAwsMessage | ClientError, list[SnsSubscription]]],
 ) -> None:
-    """Store copies with the publisher's permissions.
+    """Deliver messages to subscriptions that have no owner, with the publisher's own permissions.
 
-    Nobody else would store them later, so every failure is raised for the publisher to repeat.
+    No background task would deliver them later, so every failure is raised, and the publisher must retry.
     """
 
     async def deliver_all(subscription: SnsSubscription) -> None:

@@ -61,7 +61,7 @@ def numeric_attribute(queue: AwsResource, attribute: str) -> int:
 
 
 def config_of(queue: AwsResource) -> QueueConfig:
-    """Return the queue's settings in the cluster."""
+    """Return the settings of the streamlog queue that implements an SQS queue."""
     return QueueConfig.from_overrides(queue.description.settings)
 
 
@@ -77,7 +77,7 @@ def visible_message_count(queue: AwsResource) -> int:
 
 
 def _current_attributes(call: AwsCall, queue: AwsResource) -> dict[str, str]:
-    """Return the current values of the attributes that can be set."""
+    """Return the current values of an SQS queue's settable attributes, such as VisibilityTimeout."""
     config = config_of(queue)
     found = {
         **_DEFAULTS,
@@ -96,7 +96,10 @@ def _redrive_policy(call: AwsCall, target: str, count: int) -> str:
 
 
 async def _requested_attributes(call: AwsCall, name: str) -> dict[str, str]:
-    """Validate the request's attributes for a queue, and return them in the form of `_current_attributes`."""
+    """Validate the Attributes of a request for the queue `name`, and return them normalized.
+
+    They can then be compared with the result of `_current_attributes`.
+    """
     is_fifo = name.endswith(".fifo")
     rules = attributes.FIFO_QUEUE_RULES if is_fifo else attributes.QUEUE_RULES
     requested = attributes.validate_attributes(rules, call.parameters.text_map("Attributes"), SQS)
@@ -223,7 +226,10 @@ async def _retention_s(call: AwsCall, queue: AwsResource) -> int:
 
 
 async def _sync_topic_retention(call: AwsCall, queue: AwsResource) -> None:
-    """Copy the queue's retention period to its topic, and repeat if a concurrent call changed it."""
+    """Set the retention of the topic behind an SQS queue to the queue's MessageRetentionPeriod.
+
+    Repeat that if a concurrent call has changed the attribute meanwhile.
+    """
     written_s = 0
     while latest := await call.store.describe(queue.stored_name):
         if (wanted_s := numeric_attribute(latest, _RETENTION_ATTRIBUTE)) == written_s:

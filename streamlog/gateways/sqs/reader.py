@@ -34,13 +34,19 @@ class ResourceReader:
         self._shared_reads: dict[tuple[str, int, int], asyncio.Task[_ReadResult | ClientError]] = {}
 
     async def find_offset(self, resource: AwsResource, time_ms: int | None = None) -> int:
-        """Return the first offset of its topic that was stored at or after a time, or else the end."""
+        """Return the first offset at or after a time in the topic behind an SQS queue or SNS topic.
+
+        Return the end offset if there is no such record, or if `time_ms` is None.
+        """
         pair = resource.stored_name, 0
         found = await self._admin.list_offsets([pair], "latest" if time_ms is None else time_ms)
         return next(iter(found.values())).offset
 
     async def end_offsets(self, service: str) -> dict[str, int]:
-        """Return the ends of the service's topics that the login may describe, by their stored names."""
+        """Return the end offset of each topic behind the service "sqs" or "sns", by the topic's name.
+
+        Only the topics that the login may describe are included.
+        """
         prefix = f"{service}."
         topics = {t.name for t in await self._admin.list_topics() if t.name.startswith(prefix)}
         queues = await self._admin.list_queues(prefix) if topics else ()

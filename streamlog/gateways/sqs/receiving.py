@@ -52,10 +52,11 @@ ReceivedSqsMessage = tuple[LeasedRecord, StoredAwsMessage]
 async def receive(
     store: ResourceStore, queue: AwsResource, count: int, wait_s: float, lease_ms: int
 ) -> list[ReceivedSqsMessage]:
-    """Lease up to `count` messages that are due, and wait up to `wait_s` for the first one.
+    """Lease up to `count` messages from an SQS queue, and wait up to `wait_s` for the first one.
 
-    A FIFO queue stores its messages at once, and its delay is applied here. Order and deduplication
-    then hold when the delay changes, and the change applies to waiting messages, as it does at AWS.
+    A FIFO queue's DelaySeconds is applied here, not when its messages are stored. Order and
+    deduplication then hold when the delay changes, and the change applies to waiting messages, as it
+    does at AWS.
     """
     end_s = time.monotonic() + wait_s
     while queue.is_fifo and queue.delay_s:
@@ -71,14 +72,17 @@ async def receive(
 
 
 def _due_ms(queue: AwsResource, message: StoredAwsMessage) -> int:
-    """Return when a message of a FIFO queue may be received. A dead letter is not delayed."""
+    """Return the Unix time at which a FIFO message's delay ends. A dead letter is not delayed."""
     return 0 if message.source_queue else message.sent_ms + queue.delay_s * 1_000
 
 
 async def _keep_due_messages(
     store: ResourceStore, queue: AwsResource, found: list[ReceivedSqsMessage], lease_ms: int
 ) -> list[ReceivedSqsMessage]:
-    """Give the due messages their real lease, and release the others with the rest of their groups."""
+    """Keep the leased FIFO messages whose delay is over, and extend their leases to `lease_ms`.
+
+    The others go back to the queue, and so do the later messages of their message groups.
+    """
     due = list[ReceivedSqsMessage]()
     early = list[bytes]()
     waiting_groups = set[bytes]()
@@ -205,7 +209,7 @@ def _encode_receipt_handle(queue: str, content: bytes) -> str:
 
 
 def _decode_receipt_handle(queue: str, parameters: AwsParameters) -> tuple[bytes, int]:
-    """Decode the ReceiptHandle, and return the queue's receipt and the time of the receive."""
+    """Decode a request's ReceiptHandle into streamlog's receipt and the time of the receive."""
     handle = parameters.required_text("ReceiptHandle")
     with suppress(ValueError):
         if _encode_receipt_handle(queue, content := urlsafe_b64decode(handle[1:])[4:]) == handle:
@@ -218,9 +222,10 @@ def _decode_receipt_handle(queue: str, parameters: AwsParameters) -> tuple[bytes
 
 
 async def _queue_of_handles(call: AwsCall) -> str:
-    """Return the stored name of the request's queue.
+    """Return the cluster's name for the queue of a request that carries receipt handles.
 
-    A valid handle proves the name. The cluster is then not asked, because a quota could delay that.
+    A valid handle's checksum confirms the name. The cluster is then not asked, because a quota could
+    delay that call.
     """
     queue = stored_name(SQS, call.queue_name())
     for parameters in call.parameters.structures("Entries")[:BATCH_ENTRIES_MAX] or [

@@ -48,7 +48,7 @@ class AwsResource:
 
     @property
     def name(self) -> str:
-        """The name that AWS clients use."""
+        """The queue's or topic's name in AWS's API, without the prefix that it has in the cluster."""
         return self.description.labels.get(NAME_LABEL) or self.stored_name.partition(".")[2]
 
     @property
@@ -77,7 +77,10 @@ def topic_message_bytes(topic: AwsResource) -> int:
 
 
 def topic_binding(name: str) -> Binding:
-    """Return the binding for the queue that holds a new SNS topic's labels. It matches no record."""
+    """Return the binding for the streamlog queue whose labels store a new SNS topic's configuration.
+
+    That queue must stay empty, so the binding matches no record.
+    """
     return Binding(
         stored_name(SNS, name),
         all_of=_OWNED_SUBSCRIPTIONS_MARKER,
@@ -86,7 +89,7 @@ def topic_binding(name: str) -> Binding:
 
 
 def requires_subscription_owners(topic: AwsResource) -> bool:
-    """Return whether the topic was created by a release that gives each subscription an owner."""
+    """Return whether an SNS topic is new enough that each of its subscriptions must have an owner."""
     return any(
         tuple(each.all_of) == _OWNED_SUBSCRIPTIONS_MARKER for each in topic.description.bindings
     )
@@ -98,7 +101,10 @@ def is_valid_name(service: str, name: str) -> bool:
 
 
 def stored_name(service: str, name: str) -> str:
-    """Return the name in the cluster. A name that is too long is cut, and ends in a hash."""
+    """Return the cluster's name for an SQS queue or SNS topic, such as "sqs.orders".
+
+    A name that is too long is shortened, and ends in a hash.
+    """
     if len(whole := f"{service}.{name}") < STORED_NAME_MAX:
         return whole
     return f"{whole[: STORED_NAME_MAX - 33]}.{sha256(name.encode()).hexdigest()[:32]}"
@@ -116,5 +122,5 @@ def now_ms() -> int:
 
 
 def with_key_prefix(prefix: str, values: LabelChanges) -> dict[str, str | None]:
-    """Return the values as labels whose keys begin with the prefix."""
+    """Return a copy of the mapping with `prefix` added to each key."""
     return {prefix + key: value for key, value in values.items()}

@@ -35,7 +35,10 @@ MessageWithDelay = tuple[AwsMessage, int | None]
 
 
 def _check_fifo_parameters(queue: AwsResource, parameters: AwsParameters) -> None:
-    """Validate the parameters that depend on the queue's type. An error fails the whole batch."""
+    """Validate the parameters that are allowed or required only for FIFO or for standard queues.
+
+    An error fails the whole batch request.
+    """
     deduplication_id = parameters.text("MessageDeduplicationId")
     if not queue.is_fifo:
         if deduplication_id:

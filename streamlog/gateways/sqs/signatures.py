@@ -21,7 +21,7 @@ _AUTHORIZATION: Final = re.compile(
 
 
 class AwsSignature(NamedTuple):
-    """The fields of an Authorization header. They are only claims until `verify` has passed."""
+    """The fields of an AWS Signature Version 4 header. Do not trust them until `verify` has passed."""
 
     key_id: str
     date: str

@@ -58,7 +58,10 @@ T = TypeVar("T")
 
 
 class ResourceStore:
-    """Accesses the cluster with one API key. It has its own clients, which `connect` creates."""
+    """Reads and changes SQS queues and SNS topics in the cluster, with the permissions of one API key.
+
+    It has its own cluster clients, which `connect` creates.
+    """
 
     def __init__(self, connect: Callable[[], Client], secret: str | None) -> None:
         self._secret = secret
@@ -87,7 +90,7 @@ class ResourceStore:
                 await each.close(0)
 
     async def run_in_thread(self, work: Callable[[], T]) -> T:
-        """Run a long computation off the event loop. A key uses one of the shared threads at a time."""
+        """Run a long computation in a thread. Each API key occupies at most one thread at a time."""
         async with self._thread_lock:
             return await asyncio.to_thread(work)
 
@@ -107,7 +110,7 @@ class ResourceStore:
         self.user, self.refused_until_s = None, time.monotonic() + REFUSED_KEY_S
 
     def sign(self, claim: str) -> str:
-        """Return a proof that only holders of the API key can make. It is empty without a key."""
+        """Return a short HMAC of `claim` under this store's API key, or "" if there is no key."""
         if self._secret is None:
             return ""
         digest = hmac.digest(self._secret.encode(), claim.encode(), "sha256")
@@ -125,7 +128,10 @@ class ResourceStore:
                 await self._client.cancel_scheduled(stored_name(SQS, name), str(uuid4()))
 
     async def may_send(self, queues: Sequence[str]) -> bool:
-        """Return whether the login may send to those queues that exist. The answer is cached."""
+        """Return whether the login may send to all of these queues, ignoring any that do not exist.
+
+        The answer is cached for CACHE_S.
+        """
         until_s, is_allowed = self._may_send_cache.get(key := " ".join(queues), (0.0, False))
         if time.monotonic() >= until_s:
             is_allowed = False
@@ -152,7 +158,7 @@ class ResourceStore:
         return await self.describe(key)
 
     async def describe(self, key: str) -> AwsResource | None:
-        """Return the resource with this name in the cluster, or None if there is none."""
+        """Fetch the SQS queue or SNS topic whose name in the cluster is `key`, or return None."""
         cache = self._resource_cache
         requested_at_s = time.monotonic()
         try:
@@ -199,7 +205,10 @@ class ResourceStore:
     async def create(
         self, binding: Binding, retention_s: int, settings: Mapping[str, str], labels: LabelChanges
     ) -> bool:
-        """Create a topic and its queue. Return False if another call created the queue first."""
+        """Create the streamlog topic and queue that store an SQS queue or an SNS topic.
+
+        Return False if another call created the queue first.
+        """
         name = binding.topic
         config = {**_TOPIC_SETTINGS, **_retention_settings(retention_s)}
         try:
@@ -235,9 +244,10 @@ class ResourceStore:
             self._clear_cache()
 
     async def stop_caching(self, resource: AwsResource) -> LabelChanges:
-        """Make all gateways stop caching the resource, so that its next change applies at once.
+        """Make all gateways stop caching a queue or topic, so that its next change applies at once.
 
-        Return the labels that this change must include, which allow caching again.
+        Return the label change that turns caching back on. The caller must include it in that next
+        change.
         """
         await self.alter(resource, {_NO_CACHE_LABEL: str(now_ms())})
         await asyncio.sleep(CACHE_S)
@@ -246,7 +256,11 @@ class ResourceStore:
     async def deduplication_scope_labels(
         self, resource: AwsResource, attributes: dict[str, str]
     ) -> LabelChanges:
-        """Return the labels that keep deduplication working when these attributes are set."""
+        """Return the label changes that must accompany these attributes of a FIFO queue or topic.
+
+        If the attributes change the deduplication scope, the labels ensure that duplicates of earlier
+        messages are still detected. Otherwise there are none.
+        """
         if not deduplication.changes_scope(resource, attributes, now_ms()):
             return {}
         labels = await self.stop_caching(resource)
@@ -258,7 +272,10 @@ class ResourceStore:
         }
 
     async def topic_retention_s(self, resource: AwsResource) -> int | None:
-        """Return how long the resource's topic keeps messages, or None if it is unlimited or hidden."""
+        """Return the retention of the streamlog topic behind an SQS queue or SNS topic.
+
+        Return None if it is unlimited, or if the login cannot describe the topic.
+        """
         try:
             config = (await self._admin.describe_topic(resource.stored_name)).config
         except (PermissionDenied, TopicUnknown):
@@ -272,7 +289,11 @@ class ResourceStore:
         await self._admin.alter_topic(resource.stored_name, config=_retention_settings(retention_s))
 
     async def delete(self, resource: AwsResource) -> None:
-        """Delete the topic and then the queue, so that a call that fails halfway can be repeated."""
+        """Delete an SQS queue or an SNS topic.
+
+        Its streamlog topic is deleted before its queue, so that a call that fails halfway can be
+        repeated.
+        """
         try:
             with suppress(TopicUnknown):
                 await self._admin.delete_topic(resource.stored_name)
@@ -282,7 +303,10 @@ class ResourceStore:
             self._clear_cache()
 
     async def purge(self, queue: AwsResource) -> None:
-        """Drop the queue's messages, and cancel as many delayed messages as it has now."""
+        """Delete an SQS queue's messages, including the delayed ones.
+
+        Only about as many delayed messages are cancelled as there were when the call began.
+        """
         name = queue.stored_name
         delayed = await self.count_delayed(queue)
         await self._admin.purge_queue(name)  # Without this permission, nothing is cancelled.

@@ -27,7 +27,7 @@ _TAKE_OWNERSHIP_HINT: Final = "Call Subscribe again to become its owner."
 
 
 class DeliveryBlocked(Exception):
-    """Deliveries are blocked, because this gateway has no login that may make them."""
+    """An SNS subscription gets no deliveries, because the gateway has no login that may make them."""
 
 
 class SubscriptionDeliverer:
@@ -51,14 +51,14 @@ class SubscriptionDeliverer:
         self._progress = asyncio.Event()
 
     def update(self, topic: AwsResource, subscription: SnsSubscription) -> None:
-        """Adopt a description of the topic, unless a newer one is known."""
+        """Use this description of the topic and the subscription, unless the current one is newer."""
         if topic.described_at_s >= self.topic.described_at_s:
             self.topic = topic
             self.subscription = subscription
         self.position = max(self.position, subscription.position)
 
     def request_delivery(self, end_offset: int) -> bool:
-        """Request delivery of all messages below an offset. On True, the caller must start `run`."""
+        """Request delivery of the messages below an offset. Return True if `run` must be started."""
         self._target_offset = max(self._target_offset, end_offset)
         if (
             self.is_running
@@ -90,7 +90,11 @@ class SubscriptionDeliverer:
             self._advance(self.position)
 
     async def owner_store(self) -> ResourceStore:
-        """Return a store with the owner's permissions. Raises Held."""
+        """Return a `ResourceStore` that is logged in as the subscription's owner.
+
+        Raises DeliveryBlocked if the gateway has no key of the owner, or none has signed the
+        subscription.
+        """
         subscription = self.subscription
         keys = self._keys
         owner = subscription.owner
@@ -112,10 +116,10 @@ class SubscriptionDeliverer:
         return stores[-1]
 
     async def unsaved_labels(self) -> LabelChanges:
-        """Return the labels that store the position and new proofs, or none if nothing changed.
+        """Return the label change that saves the delivery offset, or {} if there is nothing new to save.
 
-        The proofs are signed with the owner's newest keys. Call `owner_store` first, which checks that the
-        owner has signed the subscription before.
+        The label also gets signatures of the subscription by the owner's newest API keys. Call
+        `owner_store` first, which checks that the owner has signed the subscription before.
         """
         saved = self.subscription
         proofs = saved.further_proofs

@@ -57,7 +57,7 @@ class SnsSubscription:
 
     @property
     def tag(self) -> str:
-        """A short form of the id, by which a published message names its subscriptions."""
+        """A prefix of the subscription's id, by which a published record lists its recipients."""
         return self.id[:13]
 
     @property
@@ -67,34 +67,46 @@ class SnsSubscription:
 
     @property
     def filters_body(self) -> bool:
-        """Whether its filter policy looks at the body instead of the attributes."""
+        """Whether the filter policy applies to the message's body instead of its attributes."""
         return self.fields.get("FilterPolicyScope") == "MessageBody"
 
     @property
     def destinations(self) -> list[str]:
-        """The names of its queue and of its dead-letter queue, if it has them."""
+        """The names of the subscribed SQS queue and, if there is one, of its dead-letter queue.
+
+        A subscription with another protocol than SQS has none.
+        """
         policy = parse_json(self.fields.get("RedrivePolicy", ""))
         fallback = policy.get("deadLetterTargetArn") if isinstance(policy, dict) else None
         names = (name_in_arn(SQS, arn) for arn in (self.fields["Endpoint"], fallback))
         return [] if self.is_pending else list(filter(None, names))
 
     def ownership_claim(self, topic: AwsResource) -> str:
-        """Return the text that a proof signs, which names the topic, destinations and owner."""
+        """Return the text that the owner's API key signs to authorize this subscription's deliveries.
+
+        It names the topic, the subscription, its queues and its owner.
+        """
         parts = topic.stored_name, str(topic.description.created_at_ms), self.id, *self.destinations
         return " ".join(("streamlog-sns-subscription", *parts, "for", self.owner))
 
     def field_labels(self, names: Iterable[str]) -> LabelChanges:
-        """Return the labels that store these fields, or remove those that are not set."""
+        """Return the label changes that save the named attributes of the subscription, such as Endpoint.
+
+        The label of an attribute that is not set is removed.
+        """
         return with_key_prefix(
             f"{_FIELD_LABEL_PREFIX}{self.id}.", {key: self.fields.get(key) or None for key in names}
         )
 
     def owner_label(self) -> LabelChanges:
-        """Return the label that stores the owner."""
+        """Return the label that stores the subscription's owner, the owner's signature and the offset."""
         return {_OWNER_LABEL_PREFIX + self.tag: f"{self.position} {self.proof} {self.owner}"}
 
     def progress_label(self, topic: AwsResource) -> LabelChanges:
-        """Return the label that stores the position. Its length is fixed, so that it always fits."""
+        """Return the label that stores the offset up to which the subscription has been delivered.
+
+        Its length is fixed, so that an update always fits into the topic's limited space for labels.
+        """
         width = PROOFS_MAX * (PROOF_CHARACTERS + 1) if self.proof else 0
         proofs = "".join(f" {each}" for each in self.further_proofs).ljust(width)
         return {
@@ -111,7 +123,7 @@ class SnsSubscription:
 
 
 def subscriptions_of(topic: AwsResource) -> dict[str, SnsSubscription]:
-    """Return the topic's subscriptions by id. Labels that make no sense are ignored."""
+    """Parse an SNS topic's subscriptions from its labels, by id. Malformed labels are ignored."""
     fields: dict[str, dict[str, str]] = {}
     for key, value in topic.labels_with_prefix(_FIELD_LABEL_PREFIX).items():
         id_, _, field = key.partition(".")
@@ -132,7 +144,7 @@ def _with_owner(topic: AwsResource, bare: SnsSubscription) -> SnsSubscription:
 
 
 def mask_endpoint(endpoint: str) -> str:
-    """Replace the secrets in a URL by asterisks. As at AWS, a user name before a password stays."""
+    """Replace the secrets in an endpoint's URL by asterisks. As at AWS, the user name stays visible."""
     text = redact_urls(endpoint)
     user = _USER_WITH_PASSWORD.match(endpoint)
     if user and (login := f"://{REDACTED}@") in text:
@@ -141,7 +153,7 @@ def mask_endpoint(endpoint: str) -> str:
 
 
 def masked_endpoint_labels(topic: AwsResource) -> LabelChanges:
-    """Return the change that removes the passwords which earlier releases stored in endpoints."""
+    """Return the label changes that mask the passwords which earlier releases stored in endpoints."""
     stored = (
         pair
         for pair in topic.labels_with_prefix(_FIELD_LABEL_PREFIX).items()
@@ -155,12 +167,15 @@ def masked_endpoint_labels(topic: AwsResource) -> LabelChanges:
 
 
 def _topic_stamp(topic: AwsResource) -> str:
-    """Return a suffix that ties a stored position to this topic, and not to a later one of its name."""
+    """Return a suffix made from a topic's creation time, to append to a saved delivery offset.
+
+    The offset then does not apply to a later topic of the same name.
+    """
     return f"@{topic.description.created_at_ms % (1 << 24):06x}"
 
 
 def stale_position_labels(topic: AwsResource) -> LabelChanges:
-    """Return the change that removes positions which were stored after their subscriptions ended."""
+    """Return the label changes that delete the saved delivery offsets of removed subscriptions."""
     in_use = {each.tag for each in subscriptions_of(topic).values()}
     return {
         _DELIVERED_LABEL_PREFIX + tag: None
@@ -169,5 +184,5 @@ def stale_position_labels(topic: AwsResource) -> LabelChanges:
 
 
 def labels_size_bytes(labels: LabelChanges) -> int:
-    """Return about how much of a queue's definition these labels take."""
+    """Estimate how many bytes these labels take in the definition of the queue that stores them."""
     return sum(len((key + value).encode()) + 8 for key, value in labels.items() if value)

@@ -100,7 +100,10 @@ def _check_filter(subscription: SnsSubscription) -> None:
 
 
 def _check_label_space(topic: AwsResource, changed: SnsSubscription, error: str) -> None:
-    """Raise the error unless the subscription fits its owner's share of the topic's labels."""
+    """Raise AwsError if a subscription would exceed its owner's share of the topic's label space.
+
+    A topic stores its subscriptions in labels of limited total size. `error` is the error's name.
+    """
     present = subscriptions_of(topic)
     before = (
         labels_size_bytes(present[changed.id].all_labels(topic)) if changed.id in present else 0
@@ -125,7 +128,10 @@ def _check_label_space(topic: AwsResource, changed: SnsSubscription, error: str)
 async def _owned_by_caller(
     call: AwsCall, topic: AwsResource, subscription: SnsSubscription
 ) -> SnsSubscription:
-    """Check the caller's permissions for the deliveries, and return the subscription as the caller's."""
+    """Return the subscription with the caller as its owner, signed with the caller's API key.
+
+    Raises PermissionDenied unless the caller may read the topic and send to the subscription's queues.
+    """
     await call.store.check_may_read(topic)
     await call.store.check_may_send(subscription.destinations)
     owned = replace(subscription, owner=await call.store.identify_user())
@@ -133,9 +139,9 @@ async def _owned_by_caller(
 
 
 def _ownership_labels(topic: AwsResource, subscription: SnsSubscription) -> LabelChanges:
-    """Return the labels for the owner, the position and the RedrivePolicy.
+    """Return the labels that store a subscription's owner, delivery offset and RedrivePolicy.
 
-    The proof covers the RedrivePolicy, so the two are always written together.
+    The owner's signature covers the dead-letter queue, so they are always written together.
     """
     redrive = subscription.field_labels(["RedrivePolicy"])
     return {**redrive, **subscription.owner_label(), **subscription.progress_label(topic)}

@@ -35,7 +35,7 @@ _NAME_RULE_TEXT: Final = (
 
 
 def _current_attributes(topic: AwsResource) -> dict[str, str]:
-    """Return the current values of the attributes that can be set."""
+    """Return the current values of an SNS topic's settable attributes."""
     fifo = {"FifoTopic": "true", "ContentBasedDeduplication": "false"} if topic.is_fifo else {}
     return {"DisplayName": "", **fifo, **topic.labels_with_prefix(ATTRIBUTE_LABEL_PREFIX)}
 

@@ -42,9 +42,10 @@ class ResourceWriter:
     async def send(
         self, to: AwsResource, messages: Sequence[tuple[AwsMessage, int | None]]
     ) -> list[SentAwsMessage | ClientError]:
-        """Store messages with their delays in seconds, where None means the queue's delay.
+        """Store messages in an SQS queue or an SNS topic, and return the outcome for each.
 
-        A FIFO queue stores them at once and in this order. Its delay applies when they are received.
+        Each message comes with its delay in seconds, or None for the queue's DelaySeconds. A FIFO queue
+        stores the messages at once and in order, and applies its delay when they are received.
         """
         if to.is_fifo:
             return await self._send_fifo(to, [message for message, _ in messages])
@@ -55,7 +56,10 @@ class ResourceWriter:
     async def send_copy(
         self, destination: AwsResource, message: AwsMessage, copy_id: str
     ) -> ClientError | None:
-        """Store a message unless the queue has got one with this id lately. Return the error, if any."""
+        """Store an SNS message in a subscribed queue, unless `copy_id` was recently stored there.
+
+        Return the error if that fails, or else None.
+        """
         message = _with_system_attributes(message, MessageId=copy_id)
         try:
             if destination.delay_s and not destination.is_fifo:
@@ -78,7 +82,10 @@ class ResourceWriter:
     async def _send_fifo(
         self, destination: AwsResource, messages: list[AwsMessage]
     ) -> list[SentAwsMessage | ClientError]:
-        """Store messages in order. MessageIds are derived, so a duplicate gets the original's id."""
+        """Store messages in a FIFO queue or topic, in order, and return the outcome for each.
+
+        A MessageId is computed from the record's offset, so a duplicate gets the original's MessageId.
+        """
 
         async def send(message: AwsMessage, earlier: int | ClientError | None) -> SentAwsMessage:
             if isinstance(earlier, ClientError):
@@ -101,7 +108,7 @@ class ResourceWriter:
     async def _find_earlier_duplicate(
         self, destination: AwsResource, message: AwsMessage
     ) -> int | None:
-        """Return the offset of the same message if it was stored under another deduplication scope."""
+        """Return the offset of this message if it was stored before the deduplication scope changed."""
         for epoch in deduplication.earlier_epochs(destination, now_ms()):
             probe = await self._producer.send(
                 destination.stored_name,

@@ -38,10 +38,11 @@ async def export_topics(
     *,
     chooses_form: bool,
 ) -> int:
-    """Export the topics, and return the number of records.
+    """Export the chosen partitions to a file, and return the number of records.
 
-    With `chooses_form`, values get columns if they all have a registered schema, and a note is
-    printed if the first value is a JSON object. Raises CommandFailed, ClientError and OSError.
+    `chooses_form` means that this function decides how values are exported. They then get one column per
+    field if they all have a registered schema, and a hint is printed if the first value is a JSON object.
+    Raises CommandFailed, ClientError and OSError.
     """
     state = partial.checkpoint
     if state is None or not state.result:
@@ -79,9 +80,10 @@ async def export_topics(
 async def _detect_value_form(
     source: AnalyticsSource, client: Client, splits: Sequence[Split]
 ) -> Values:
-    """Return the fields if all values have a registered schema, and otherwise "bytes".
+    """Return the Arrow schema of the values' fields if all have a registered schema, or else "bytes".
 
-    Binary values may begin like a header by chance, so the first value must also match its schema.
+    A binary value may begin with a schema id's header by chance, so the first value must also be valid
+    for the schema that it names.
     """
     note = source.reporter.note
     async with aclosing(client.read_splits(splits).iter_arrow(threads=1)) as batches:
@@ -115,7 +117,7 @@ async def _detect_value_form(
 async def _with_json_hint(
     batches: AsyncIterator[pa.RecordBatch], reporter: Reporter
 ) -> AsyncIterator[pa.RecordBatch]:
-    """Pass the batches on, and mention `--values json` if the first value is a JSON object."""
+    """Yield the batches unchanged, and suggest `--values json` if the first value is a JSON object."""
     is_first = True
     async for batch in batches:
         if is_first and len(batch):
@@ -137,7 +139,7 @@ def _serialize_value_schema(values: Values) -> str:
 def _resumed_value_form(
     source: AnalyticsSource, state: ExportCheckpoint, chooses_form: bool
 ) -> Values:
-    """Return the form of the values, so that a resumed export has the columns that it began with."""
+    """Return how a resumed export must decode values, so that it keeps the columns that it began with."""
     fields = pa.ipc.read_schema(pa.py_buffer(bytes.fromhex(state.fields)))
     if source.needs_first_pass or (chooses_form and registry_mark_of(fields)):
         return fields
@@ -155,7 +157,7 @@ async def _append_batches(
     state: ExportCheckpoint,
     reporter: Reporter,
 ) -> None:
-    """Append the remaining records, and keep `state` up to date."""
+    """Append the batches to the export's data file, and regularly save the progress as a checkpoint."""
     left = {(split.topic, split.partition): split for split in state.splits}
 
     def write(batch: pa.RecordBatch) -> None:

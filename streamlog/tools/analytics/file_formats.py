@@ -37,7 +37,7 @@ _TEXT_FORMAT_COLUMNS: Final = ("timestamp_ms", "key_encoding", "invalid_value_en
 
 
 def encode(batch: pa.RecordBatch, file_format: str, *, is_first: bool) -> bytes:
-    """Return the bytes to append for a batch."""
+    """Encode an Arrow batch in the file format, as bytes to append to the export's data file."""
     sink = pa.BufferOutputStream()
     if file_format == "parquet":
         options = pa.ipc.IpcWriteOptions(compression="zstd")
@@ -71,9 +71,9 @@ def read_row_groups(streams: Path) -> Iterator[pa.Table]:
 
 
 def _text_columns(batch: pa.RecordBatch) -> Iterator[tuple[str, pa.Array]]:
-    """Yield the columns, with keys and values as `consume -o json` prints them.
+    """Yield a batch's columns by name, with keys and values as text, as `consume -o json` prints them.
 
-    Bytes that are not UTF-8 become base64, and an additional column says so.
+    Bytes that are not UTF-8 become base64, and an additional `NAME_encoding` column marks them.
     """
     stored = ("key", "value" if batch.schema == RECORD_SCHEMA else "invalid_value")
     for name, column in zip(
@@ -119,7 +119,7 @@ def _flatten_for_csv(name: str, column: pa.Array) -> pa.Array:
 
 
 def _escape_csv_formulas(column: pa.ChunkedArray) -> pa.ChunkedArray:
-    """Apply `escape_csv_cell` to a whole column."""
+    """Escape the cells of a column that a spreadsheet would run as formulas."""
     if column.type != pa.string():
         return column
     is_formula = pc.match_substring_regex(column, FORMULA_PATTERN)

@@ -3,10 +3,10 @@
 | file | content |
 |---|---|
 | `data` | The records so far. It is only appended to. |
-| `checkpoint.json` | The valid size of `data`, and the offsets that are left. It is replaced whole. |
-| `converted_path` | The result, unless that is `data` itself. |
+| `checkpoint.json` | The valid size of the data file, and the offsets left. It is replaced whole. |
+| converted | The finished Parquet file. In other formats, the data file itself is the result. |
 
-Invariant: `data` is fsynced before a checkpoint counts it, and is truncated to the checkpoint
+Invariant: the data file is fsynced before a checkpoint counts it, and is truncated to the checkpoint
 before it is appended to again. So it has each record once, wherever the command stopped.
 """
 
@@ -47,7 +47,10 @@ class ExportCheckpoint:
 
 
 class PartialExport:
-    """The files of an unfinished export. Get an instance from `partial_export`."""
+    """The working folder of an unfinished export, with its data file and its checkpoint.
+
+    The context manager `partial_export` creates an instance and locks the folder.
+    """
 
     def __init__(self, destination: Path, request: str, overwrite: bool) -> None:
         self._destination = destination
@@ -86,7 +89,7 @@ class PartialExport:
         self.checkpoint = found
 
     def open_data(self) -> BinaryIO:
-        """Truncate `data` to the checkpoint, and open it for appending."""
+        """Truncate the data file to the size that the checkpoint records, and open it for appending."""
         self.data.touch()
         os.truncate(self.data, self.checkpoint.size_bytes if self.checkpoint else 0)
         return self.data.open("ab")
@@ -103,7 +106,7 @@ class PartialExport:
         _fsync(self.folder)
 
     def check_destination(self) -> None:
-        """Raise CommandFailed unless the result may be written to the destination."""
+        """Raise CommandFailed if the output path exists, unless it is a file to overwrite."""
         path = self._destination
         if path.is_symlink() or (path.exists() and not path.is_file()):
             raise CommandFailed(
@@ -113,7 +116,10 @@ class PartialExport:
             raise CommandFailed(f"{path} exists; --overwrite replaces it", EXIT_USAGE)
 
     def move_to_destination(self, result: str) -> None:
-        """Move the result to the destination, unless an earlier run did. Raises CommandFailed."""
+        """Move the finished file to the output path, and delete the working files. Raises CommandFailed.
+
+        An interrupted run may have moved the file already.
+        """
         if (self.folder / result).exists():
             self.check_destination()
             (self.folder / result).replace(self._destination)
@@ -136,9 +142,10 @@ class PartialExport:
 def partial_export(
     destination: Path, request: str, note: NoteCallback, *, overwrite: bool, start_over: bool
 ) -> Iterator[PartialExport]:
-    """Yield a new export or the unfinished one. Raises CommandFailed.
+    """Lock and yield the working folder of an export, with its checkpoint if an earlier run left one.
 
-    Afterwards the folder remains only if there is something to resume.
+    After the block, the folder is deleted unless it has a checkpoint to resume from. Raises
+    CommandFailed.
     """
     partial = PartialExport(destination, request, overwrite)
     if start_over or not partial.folder.exists():

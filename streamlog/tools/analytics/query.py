@@ -74,9 +74,7 @@ async def run_query(source: AnalyticsSource, sql: str, output: str, print_rows: 
 
 
 class _Table:
-    """A table with Arrow's PyCapsule interface, through which DuckDB gets a new stream for each
-    scan.
-    """
+    """A table that DuckDB can scan repeatedly, through Arrow's PyCapsule interface."""
 
     def __init__(self, schema: pa.Schema, scan: Callable[[], Iterator[pa.RecordBatch]]) -> None:
         self._schema = schema
@@ -142,7 +140,7 @@ class _Query:
         return statements
 
     async def _bind_statement(self, statement: duckdb.Statement) -> duckdb.DuckDBPyRelation | None:
-        """Register the topics that a statement needs, and return its relation.
+        """Register the topics that a statement names as tables, and return its DuckDB relation.
 
         A statement that is not a query is executed immediately.
         """
@@ -215,7 +213,7 @@ class _Query:
                 self._database.from_arrow(schema.empty_table()).create(f'"{topic}"')
 
     async def _register_or_defer_error(self, topic: str) -> None:
-        """List a topic that cannot be read, and fail only if a statement does scan it."""
+        """Register a topic as a table. An unreadable topic fails only when it is scanned."""
         try:
             await self._register_topic(topic)
         except (ClientError, CommandFailed, ModuleNotFoundError, ValueError) as error:
@@ -229,7 +227,7 @@ class _Query:
             self._tables.add(topic)
 
     async def _sampled_schema(self, topic: str) -> pa.Schema:
-        """Return a topic's columns without reading all of it."""
+        """Return a topic's columns, inferred if necessary from the last records of each partition."""
         values: Values = self._source.values
         try:
             if self._source.needs_first_pass:

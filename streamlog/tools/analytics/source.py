@@ -28,7 +28,7 @@ STATUS_EVERY_S: Final = 1.0
 
 @dataclass(frozen=True, slots=True)
 class AnalyticsSource:
-    """The input of an export or a query: a cluster, the range to read, and the form of the values."""
+    """The input of an export or a query: the cluster, the range to read, and how to decode values."""
 
     new_client: Callable[[], Client]
     range: PositionRange
@@ -43,10 +43,10 @@ class AnalyticsSource:
 
     @asynccontextmanager
     async def connect(self) -> AsyncIterator[Client]:
-        """Yield a connected client, and translate decoding problems for the user.
+        """Yield a connected client, and turn the block's decoding problems into messages for the user.
 
-        An InvalidValue becomes a CommandFailed that names the options that avoid it. A field that gets
-        no column is reported in a note.
+        An InvalidValue becomes a CommandFailed that suggests `--keep-invalid`. If a value has a field
+        that its schema does not declare, the user is notified that the field gets no column.
         """
         loop = asyncio.get_running_loop()
 
@@ -70,7 +70,10 @@ class AnalyticsSource:
     async def plan_splits(
         self, client: Client, choices: Sequence[PartitionSelection]
     ) -> list[Split]:
-        """Return one split per partition. Raises CommandFailed, ClientError and ValueError."""
+        """Return the offset range to read from each chosen partition.
+
+        Raises CommandFailed, ClientError and ValueError.
+        """
         logs = {
             (log.topic, log.partition): log
             for choice in choices
@@ -90,7 +93,10 @@ class AnalyticsSource:
         return splits
 
     async def resolve_value_form(self, client: Client, splits: Sequence[Split]) -> Values:
-        """Return `values`, or the fields that these splits have if a first pass must find them."""
+        """Return the `values` option, with "json" or "schema" replaced by an Arrow schema of the fields.
+
+        Finding the fields takes an extra pass over the records of `splits`.
+        """
         if not self.needs_first_pass:
             return self.values
         reading = client.read_splits(splits)

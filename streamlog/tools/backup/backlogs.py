@@ -29,13 +29,16 @@ CACHED_BATCHES: Final = 128
 
 
 def needed_mailbox_topics(manifest: Manifest, state: State) -> list[SavedTopic]:
-    """Return the saved `__mailboxes` if restoring this state needs it."""
+    """Return the backup's `__mailboxes` topic in a list, or [] if `state` has no MQTT backlog on disk."""
     is_needed = any(each.HasField("chunk") for each in state.hub)
     return [each for each in manifest.topics if is_needed and each.topic.name == MAILBOXES_TOPIC]
 
 
 class SavedBacklogs:
-    """The saved records of `__mailboxes`."""
+    """The backed-up messages that waited on disk for MQTT subscribers, kept in a temporary file.
+
+    They are the records of the internal topic `__mailboxes`, and are looked up by partition and offset.
+    """
 
     def __init__(self, file: IO[bytes]) -> None:
         self._file = file
@@ -45,7 +48,7 @@ class SavedBacklogs:
         self._cached_batch_records = lru_cache(CACHED_BATCHES)(self._decode_batch)
 
     def add(self, partition: int, frames: bytes) -> None:
-        """Write the next saved frames of a partition to the temporary file. Raises OSError."""
+        """Append a partition's next backed-up batches to the temporary file. Raises OSError."""
         for at, header in iterate_frames(frames):
             if header.record_count and not header.control:
                 place = self._file.tell()
@@ -54,7 +57,10 @@ class SavedBacklogs:
         self._file.flush()
 
     def with_chunk_messages(self, piece: SavedPiece) -> SavedPiece:
-        """Return a piece of hub state with its chunk's messages filled in, if the piece has a chunk."""
+        """Return an item of saved MQTT state with the on-disk messages that it refers to filled in.
+
+        An item without such references, which are called a chunk, is returned unchanged.
+        """
         if not piece.HasField("chunk"):
             return piece
         filled = SavedPiece(chunk={}, number=piece.number, copies=piece.copies)
@@ -82,7 +88,10 @@ class SavedBacklogs:
 async def load_saved_backlogs(
     repository: BackupRepository, topics: Sequence[SavedTopic]
 ) -> AsyncIterator[SavedBacklogs]:
-    """Download the topics that `needed_mailbox_topics` returned. Raises CommandFailed or StoreFailed."""
+    """Download the backed-up MQTT backlogs into a temporary file, and yield them for lookups.
+
+    `topics` comes from `needed_mailbox_topics`. Raises CommandFailed or StoreFailed.
+    """
     with tempfile.SpooledTemporaryFile(1 << 20) as file:
         backlogs = SavedBacklogs(file)
         partitions = [each for topic in topics for each in enumerate(topic.partitions)]

@@ -28,7 +28,10 @@ _ResponseT = TypeVar("_ResponseT", bound=Message)
 
 @dataclass(frozen=True, slots=True)
 class Cut:
-    """A consistent point-in-time view of a cluster, as `streamlog.backup.cuts` defines it."""
+    """A consistent snapshot of a cluster's state and its partitions' end offsets, which a backup saves.
+
+    `streamlog.backup.cuts` defines what makes it consistent.
+    """
 
     cluster_id: str
     cut_id: int
@@ -38,7 +41,7 @@ class Cut:
     """The serialized State of each source whose version the caller did not know."""
 
     def state(self, *sources: str) -> State:
-        """Return the merged state of the named sources, such as "topics" or a coordinator's partition."""
+        """Parse and merge the named sections of the snapshot, such as "topics"."""
         return State.FromString(
             b"".join(page for each in sources for page in self.pages.get(each, ()))
         )
@@ -57,7 +60,10 @@ class BackupClient:
     async def take_cut(
         self, excluded: Sequence[str], known: Mapping[str, str], hold_id: int = 0
     ) -> Cut:
-        """Take a cut, and download the state of each source whose version is not the `known` one."""
+        """Have the cluster take a consistent snapshot, and download the sections that have changed.
+
+        `known` maps the sections that the caller already has to their versions.
+        """
         request = pb.TakeCutRequest(excluded=excluded, known=known, hold_id=hold_id)
         await self._metadata.refresh()
         retries = RetryBudget(self.environment, self._metadata.policy.total_timeout_ms)
@@ -99,7 +105,7 @@ class BackupClient:
         request: pb.ReadFramesRequest | pb.RestoreFramesRequest,
         response: type[_FramesT],
     ) -> _FramesT:
-        """Send a request to the leader of its partition."""
+        """Send a request to read or restore batches to the leader of the partition that it names."""
 
         async def ask(connection: NodeConnection, _: object, timeout_ms: float) -> list[_FramesT]:
             answer = await connection.unary(request, response, timeout_ms)
@@ -119,7 +125,7 @@ class BackupClient:
     async def call_any_node(
         self, request: Message, response: type[_ResponseT], *, idempotent: bool = True
     ) -> _ResponseT:
-        """Send a request that any node answers."""
+        """Send a request that needs no particular node to one of the nodes, and return the response."""
         wait_ms = self._metadata.policy.request_timeout_ms
         return await self._metadata.call_any_node(
             request, response, idempotent=idempotent, wait_ms=wait_ms

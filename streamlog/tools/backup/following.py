@@ -24,10 +24,10 @@ async def back_up_continuously(
     keep_ms: int | None,
     report: Callable[[SavedBackup | Exception], None],
 ) -> NoReturn:
-    """Make a backup at each interval until the task is cancelled, and report each attempt.
+    """Make a backup every `interval_s` until the task is cancelled, and pass each outcome to `report`.
 
-    The caller has just made a regular backup. An outage of the cluster or the store is waited out.
-    Any other failure is raised.
+    The caller must just have made a backup that is not an interim one. During an outage of the cluster or
+    the object store, the attempts continue. Any other failure is raised.
     """
     now_s = asyncio.get_running_loop().time
     began_s = regular_s = now_s()

@@ -48,7 +48,7 @@ async def lock_location(
 ) -> AsyncIterator[None]:
     """Hold the write lock of a backup location during the block.
 
-    `token` is random, and `holder` describes this process.
+    `token` is a random name for the lock object. `holder` describes this process to others that find it.
     """
     name = f"{LOCKS}/{token}"
     content = holder.encode()
@@ -84,9 +84,10 @@ async def lock_location(
 
 
 async def _wait_for_other_locks(store: ObjectStore, own: str, note: Callable[[str], None]) -> None:
-    """Wait until the other locks have expired. Raise CommandFailed as soon as one is renewed.
+    """Wait until other processes' locks on the location expire. Raise CommandFailed if one is renewed.
 
-    A scheduler such as Kubernetes repeats a killed backup long before its lock has expired.
+    Waiting is needed because a scheduler such as Kubernetes restarts a killed backup long before the
+    killed process's lock has expired.
     """
     clock = asyncio.get_running_loop().time
     first_seen: dict[str, tuple[int, float]] = {}
@@ -121,7 +122,11 @@ async def _wait_for_other_locks(store: ObjectStore, own: str, note: Callable[[st
 async def hold_backup(
     store: ObjectStore, number: int, reader: str, *, until_success: bool = False
 ) -> AsyncIterator[None]:
-    """Keep a backup from being removed while the block reads it, if the store can be written to."""
+    """Protect a backup from pruning during the block, by writing a marker object to the store.
+
+    A store that cannot be written to gives no protection. With `until_success`, the marker stays if the
+    block fails.
+    """
     name = f"{HOLDS}/{number:012}-{reader}"
     has_succeeded = False
     with suppress(StoreFailed):
@@ -137,7 +142,7 @@ async def hold_backup(
 
 @dataclass(frozen=True, slots=True)
 class BackupSummary:
-    """Describes one backup. If its manifest is damaged, only the number is known."""
+    """The time, kind and size of one backup, for listings. A damaged backup has only its number."""
 
     backup: int
     kind: str
@@ -151,7 +156,7 @@ class BackupSummary:
 
     @classmethod
     def of(cls, manifest: Manifest) -> BackupSummary:
-        """Describe an intact backup."""
+        """Summarize a backup from its manifest."""
         topics = [each for each in manifest.topics if not is_internal(each.topic.name)]
         partitions = (each for topic in topics for each in topic.partitions)
         return cls(
@@ -173,10 +178,10 @@ class BackupCatalog:
         self._store = repository.store
         self._summaries: dict[int, BackupSummary] = {}
         self._predecessors_at_sweep: dict[int, int] = {}
-        """For each backup, its predecessor at the time when the data between them was last swept."""
+        """For each backup, the number of the backup before it when unused data was last deleted."""
 
     async def summaries(self) -> list[BackupSummary]:
-        """Describe all backups, oldest first."""
+        """Return a summary of each backup at the location, oldest first."""
         found = {}
         for number in await self._repository.backup_numbers():
             try:
@@ -192,9 +197,10 @@ class BackupCatalog:
         return list(found.values())
 
     async def prune(self, keep_ms: int | None) -> list[int]:
-        """Remove interim backups, and those that are more than `keep_ms` older than the newest.
+        """Delete interim backups, and those that are over `keep_ms` older than the newest.
 
-        The newest backup and the held ones always stay. Return the numbers of the removed backups.
+        Return the numbers of the deleted backups. The newest backup always stays, and so do the backups
+        that `hold_backup` protects.
         """
         *older, newest = await self.summaries()
         limit_ms = 0 if keep_ms is None else newest.taken_at_ms - keep_ms
@@ -210,7 +216,7 @@ class BackupCatalog:
         return removed
 
     async def _held_backups(self, now_ms: int) -> list[int]:
-        """Return the numbers of the backups that readers hold, and delete the expired holds."""
+        """Return the numbers of the backups that `hold_backup` protects. Delete expired markers."""
         numbers = []
         for each in await self._store.list_objects(HOLDS):
             if found := re.match(rf"{HOLDS}/([0-9]{{12}})-", each.name):
@@ -221,10 +227,11 @@ class BackupCatalog:
         return numbers
 
     async def _delete_unused_data(self, kept: list[int]) -> None:
-        """Delete the data that no backup lists.
+        """Delete the data objects that no manifest of the `kept` backups refers to.
 
-        The backups that list an object are consecutive, and begin with the one that wrote it. So only
-        the first remaining backup from that one on has to be read.
+        An object is used by consecutive backups, beginning with the backup that wrote it. So for each
+        object, only one manifest has to be read: that of the oldest kept backup that is not older than
+        the object.
         """
         candidates: dict[int, set[str]] = {}
         predecessors = dict(zip(kept, [0, *kept], strict=False))

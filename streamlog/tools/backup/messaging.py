@@ -39,12 +39,12 @@ CATALOG_SOURCE: Final = f"{MESSAGING_TOPIC}/0"
 
 
 def is_stored_queue_topic(topic: Topic) -> bool:
-    """Return whether a topic was created for a stored queue."""
+    """Return whether a topic was created for the messages of a broker queue, such as AMQP's."""
     return infer_purpose(topic.name, TopicConfig.from_stored(topic.settings)) == OF_QUEUE
 
 
 class SavedCatalog:
-    """The messaging catalog of a backup."""
+    """The virtual hosts, exchanges, queues and bindings in a backup. It chooses which ones to restore."""
 
     def __init__(self, manifest: Manifest, saved: State) -> None:
         self._cut_id = manifest.cut_id
@@ -60,13 +60,16 @@ class SavedCatalog:
         """The topic names of the stored queues that never had a message, and so have no topic."""
 
     def leftover_topics(self) -> set[str]:
-        """Return the saved topics whose queues had been deleted."""
+        """Return the backed-up topics that belonged to broker queues deleted before the backup."""
         return {name for name, each in self._topics.items() if is_stored_queue_topic(each)} - set(
             self._queues
         )
 
     def is_leftover_queue(self, native: QueueChange) -> bool:
-        """Return whether a native queue belongs to a stored queue whose messages the backup lacks."""
+        """Return whether a native queue only served a broker queue whose topic the backup lacks.
+
+        That includes a broker queue that had been deleted. Such a native queue is not restored.
+        """
         name = native.head.name
         if queue := self._queues.get(name):
             return _topic_of(queue) not in self._topics
@@ -77,9 +80,10 @@ class SavedCatalog:
     def entries_to_declare(
         self, restored: Collection[str], present: State, *, is_whole: bool
     ) -> list[bytes]:
-        """Return the entries to declare with the restored topics, in a valid order.
+        """Return the encoded catalog entries to restore, such as exchanges, in dependency order.
 
-        Raises StreamlogError if the cluster's catalog would refuse one of them.
+        `restored` names the topics that are restored. Raises StreamlogError if the target cluster's
+        catalog would refuse an entry.
         """
         snapshot = Change(version=1, put=present.messaging).SerializeToString()
         draft = CatalogDraft(CatalogMachine().restore(snapshot))
@@ -95,7 +99,10 @@ class SavedCatalog:
         ]
 
     def _choose_all_entries(self, restored: Collection[str]) -> list[CatalogEntry]:
-        """Choose all entries except queues of excluded topics. A queue without a saved topic is empty."""
+        """Return all catalog entries, except the queues whose topics are excluded from the restore.
+
+        A queue whose own topic is not in the backup is restored empty.
+        """
         known = {*self._topics, *self.uncreated_topics}
         return [
             each
@@ -106,7 +113,7 @@ class SavedCatalog:
         ]
 
     def _choose_entries_of_topics(self, restored: Collection[str]) -> list[CatalogEntry]:
-        """Choose the queues of the restored topics, their bindings, and the entries that both need."""
+        """Return the restored topics' queues and bindings, with their exchanges and virtual hosts."""
         queues = [each for each in self._queues.values() if _topic_of(each) in restored]
         names = {(each.vhost, each.name) for each in queues}
         fed = {

@@ -36,7 +36,10 @@ ProgressCallback = Callable[[int, int, int], None]
 def reusable_chunks(
     saved: SavedPartition, before: Bounds, now: Bounds, *, compacts: bool
 ) -> SavedPartition:
-    """Return the part of an earlier backup's partition copy that a backup at a later cut can reuse."""
+    """Return the chunks of a partition's previous backup that the next backup need not copy again.
+
+    `before` and `now` describe the partition's log at the time of each backup.
+    """
     size_bytes = sum(each.part.length for each in saved.chunks)
     is_bloated = compacts and size_bytes > BLOAT_FACTOR_MAX * now.size_bytes + CHUNK_BYTES
     if is_bloated or before.recovery_epoch != now.recovery_epoch:
@@ -51,9 +54,10 @@ def reusable_chunks(
 
 
 def _first_chunk_to_join(chunks: Sequence[Chunk]) -> int:
-    """Return the index of the first trailing small chunk to copy again as part of one larger chunk.
+    """Return the index from which small trailing chunks should be merged, or `len(chunks)` for none.
 
-    Chunks are joined only if the result is much larger than each of them.
+    They are merged by copying their records again, and only if the result is much larger than each of
+    them.
     """
     first = len(chunks)
     total_bytes = 0
@@ -69,9 +73,10 @@ def _first_chunk_to_join(chunks: Sequence[Chunk]) -> int:
 
 
 class PartitionBackup:
-    """Copies one partition into a backup, by appending chunks to `saved`.
+    """Copies one partition's batches to the object store in chunks, and lists the chunks in the manifest.
 
-    Invariant: at every moment, a copy for a later cut can continue from `saved`.
+    `saved` is the partition's entry in the manifest. Invariant: it is always in a state from which
+    another attempt, up to a later end offset, can continue.
     """
 
     def __init__(self, topic: Topic, number: int, saved: SavedPartition) -> None:
@@ -86,13 +91,17 @@ class PartitionBackup:
 
     @property
     def offsets_left(self) -> int:
-        """The number of offsets that remain to be copied before the cut."""
+        """The number of offsets that remain to be copied to reach the backup's end offset."""
         return self._bounds.end - self._chunk.end
 
     async def run(
         self, calls: BackupClient, writer: PartWriter, on_progress: ProgressCallback
     ) -> bool:
-        """Copy the partition up to the cut. Return False if it stopped early and needs a later cut."""
+        """Copy the partition up to the backup's end offset, and return whether the copy is complete.
+
+        False means that retention or compaction removed needed records, so a newer snapshot must be
+        taken.
+        """
         saved = self._saved
         end = self._bounds.end
         fits = True
@@ -123,7 +132,7 @@ class PartitionBackup:
         return fits
 
     def _add_frames(self, frames: bytes, limit: int, on_progress: ProgressCallback) -> None:
-        """Add the frames that end at or below `limit` to the chunk."""
+        """Verify the fetched batches up to offset `limit`, and buffer them for the next upload."""
         chunk = self._chunk
         offset = self._chunk.end
         end = offset

@@ -65,14 +65,14 @@ class RestoreOptions:
     """Whether the user accepts that the records' schema ids may name other schemas in this cluster."""
 
     def includes_topic(self, topic: str) -> bool:
-        """Return whether the patterns choose a topic."""
+        """Return whether a topic matches the patterns to restore, and none of the excluded patterns."""
         is_named = any(fnmatchcase(topic, each) for each in self.topics or "*")
         return is_named and not any(fnmatchcase(topic, each) for each in self.excluded)
 
 
 @dataclass(slots=True)
 class PlannedTopic:
-    """A topic to create and fill."""
+    """A topic that a restore will create and fill with the backed-up records."""
 
     saved: SavedTopic
     name: str
@@ -98,14 +98,18 @@ class RestorePlan:
 
     @property
     def is_resumed(self) -> bool:
-        """Whether the plan continues an interrupted restore. It is valid only before the plan runs."""
+        """Whether the plan continues an interrupted restore. Read this only before the plan is run."""
         return any(each.topic_id for each in self.topics)
 
 
 def plan_restore(
     manifest: Manifest, saved: State, target: Cut, choice: RestoreOptions
 ) -> RestorePlan:
-    """Plan a restore. `saved` has the chosen kinds of state, and the schemas. Raises CommandFailed."""
+    """Decide which topics and state to restore into the `target` cluster. Raises CommandFailed.
+
+    `saved` is the backed-up state that the user chose, such as consumer groups and queues, plus the
+    schemas.
+    """
     plan = RestorePlan(manifest)
     present = target.state(*target.versions)
     catalog = SavedCatalog(manifest, saved)
@@ -190,7 +194,8 @@ def _plan_topics(
 def _restored_settings(saved: SavedTopic, choice: RestoreOptions) -> dict[str, str]:
     """Return a topic's saved settings with the user's overrides applied.
 
-    A value that a Kafka client declared for an overridden key is dropped, as it would undo the override.
+    If a Kafka client had declared its own value for an overridden setting, that saved declaration is
+    dropped, because it would undo the override.
     """
     kept = {
         key: text
@@ -222,6 +227,7 @@ def _choose_topics(
 
 
 def _suspend_retention(plan: RestorePlan, age_ms: int) -> None:
+    """Give unlimited retention to the planned topics whose restored records would soon expire."""
     for topic in plan.topics:
         retention_ms = TopicConfig.from_stored(topic.settings).effective_retention_ms
         if retention_ms != UNLIMITED and age_ms > RETENTION_SHARE * retention_ms:
@@ -296,7 +302,7 @@ def _plan_messaging(
 
 
 def _check_owners(plan: RestorePlan, users: set[str]) -> None:
-    """Refuse the queues that the cluster would delete, because their users do not exist."""
+    """Raise CommandFailed if a restored queue would be deleted because its owner does not exist."""
     entries = map(decode_entry, plan.state.messaging)
     owners = {
         each.owner
@@ -352,9 +358,10 @@ def _plan_hub(plan: RestorePlan, saved: State, present: State, users: set[str]) 
 
 
 def _plan_schemas(plan: RestorePlan, saved: State, present: State, *, restores: bool) -> None:
-    """Add the saved schemas to the plan, or else check that the cluster has the ones the topics use.
+    """Add the backup's schemas to the plan or, without `restores`, check that the cluster has them.
 
-    The records name schemas by id, so the topics' subjects are taken as the schemas that they use.
+    Records refer to schemas by id, and are not inspected. A topic is assumed to need the schemas of its
+    subjects TOPIC-key and TOPIC-value.
     """
     registry = RegistryMachine().restore(
         b"".join(each.SerializeToString() for each in present.schemas)
@@ -383,9 +390,9 @@ def _plan_schemas(plan: RestorePlan, saved: State, present: State, *, restores: 
 
 
 def _plan_access(plan: RestorePlan, saved: State, present: State) -> None:
-    """Add the users, ACLs and quotas that the cluster lacks.
+    """Add the backed-up users, ACLs and quotas that the cluster lacks to the plan.
 
-    Denials come before the ACLs that allow, in case the restore is interrupted.
+    Deny ACLs come before allow ACLs, so that an interrupted restore does not grant too much.
     """
     existing = {each.key: each for each in entries_from_proto(present.access)}
     missing = []

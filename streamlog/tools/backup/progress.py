@@ -17,13 +17,13 @@ class BackupProgress:
     size_bytes: int = 0
 
     def begin_phase(self, phase: str, total: int = 0) -> None:
-        """Begin another phase."""
+        """Start a phase, such as "copying", with `total` units of work, and reset the counters."""
         self.phase = phase
         self.total = total
         self.done = self.records = self.size_bytes = 0
 
     def add(self, done: int, records: int, size_bytes: int) -> None:
-        """Count some finished work."""
+        """Add finished units of work, records and bytes to the counters of the current phase."""
         self.done += done
         self.records += records
         self.size_bytes += size_bytes

@@ -18,9 +18,10 @@ CALL_TIMEOUT_S: Final = 5.0
 
 @dataclass(slots=True)
 class QueueHold:
-    """A backup's request that stored queues keep their messages until it has copied them.
+    """A backup's request that broker queues keep their messages until it has copied them.
 
-    The hold begins with a cut that carries its id, if the cluster has a messaging catalog.
+    The hold takes effect when the backup requests a snapshot with `hold_id`, if the cluster has a
+    messaging catalog.
     """
 
     hold_id: int
@@ -31,7 +32,10 @@ class QueueHold:
 
 @asynccontextmanager
 async def hold_queues(calls: BackupClient) -> AsyncIterator[QueueHold]:
-    """Renew a hold during the block, and then release it. After a failure, it expires by itself."""
+    """Yield a `QueueHold`, renew it in the background during the block, and release it afterwards.
+
+    If the block fails, the hold is left to expire.
+    """
     hold = QueueHold(int.from_bytes(calls.environment.random_bytes(8)) or 1)
 
     async def send(*, release: bool) -> None:

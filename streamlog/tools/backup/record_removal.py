@@ -25,10 +25,11 @@ def erasures_for(
     topic: state_pb2.Topic,
     partition: int,
 ) -> Erasures:
-    """Return the erasures that apply to a saved partition.
+    """Return the key erasures to apply to a backed-up partition, each with its end offset.
 
-    `recorded` has the erasures of all topics with the saved or the new name. A later erasure from a
-    different topic of that name applies too, since that topic may be a restored copy.
+    `recorded` has the erasures of all topics that had the topic's name in the backup, or its new name. An
+    erasure from a different topic of that name applies too if it was ordered after the backup, since that
+    topic may be a restored copy.
     """
     found = []
     for each in recorded:
@@ -44,9 +45,10 @@ def erasures_for(
 def remove_records(
     frames: bytes, start: int, end: int, erasures: Erasures = ()
 ) -> tuple[bytes, int]:
-    """Remove erased records and records below `start`. Return the frames and the number removed.
+    """Remove records with erased keys, and records below offset `start`, from encoded batches.
 
-    The given frames end at `end`. The returned ones begin exactly at `start`.
+    Return the remaining batches, which begin exactly at `start`, and the number of removed records. `end`
+    is the end offset of `frames`.
     """
     digests: dict[tuple[int, bytes], set[bytes]] = {}
     for below, erasure in erasures:
@@ -71,7 +73,10 @@ def remove_records(
 
 
 def _split_for_cleaner(frames: bytes, start: int) -> Iterator[bytes]:
-    """Divide the frames from `start` on into runs that the cleaner's functions handle in one call."""
+    """Split the encoded batches from offset `start` on into pieces of about BYTES_PER_CALL uncompressed.
+
+    The log cleaner's functions take that much in one call.
+    """
     cuts = []
     size_bytes = BYTES_PER_CALL
     for at, header in iterate_frames(frames):

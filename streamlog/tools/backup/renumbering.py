@@ -16,7 +16,10 @@ from streamlog.queues.v1.queues_pb2 import QueueChange
 
 
 def renumbered_pieces(state: State, ids: Mapping[int, int]) -> Iterator[State]:
-    """Yield the pieces for RestoreState requests, in dependency order. The hub's state is left out."""
+    """Yield the backed-up state in small pieces for RestoreState requests, with the new topic ids.
+
+    `ids` maps saved topic ids to new ones. The pieces come in dependency order. MQTT state is left out.
+    """
     yield from (State(erasures=[each]) for each in state.erasures)
     yield from _schemas_in_dependency_order(state)
     for group in map(deepcopy, state.groups):
@@ -32,7 +35,10 @@ def renumbered_pieces(state: State, ids: Mapping[int, int]) -> Iterator[State]:
 
 
 def _schemas_in_dependency_order(state: State) -> Iterator[State]:
-    """Yield each schema after those that it refers to. Imported ids need not be in that order."""
+    """Yield the backed-up schemas, each after the schemas that it refers to.
+
+    Sorting by id would not do, because imported schemas can have any ids.
+    """
     places = {
         (each.version.subject, each.version.version): index
         for index, piece in enumerate(state.schemas)

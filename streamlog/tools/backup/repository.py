@@ -45,17 +45,17 @@ class BackupDamaged(CommandFailed):
 
 
 def manifest_name(number: int) -> str:
-    """Return the name of a backup's manifest."""
+    """Return the name of the object that holds the manifest of the backup with this number."""
     return f"{MANIFESTS}/{number:012}"
 
 
 def object_name(part: Part) -> str:
-    """Return the name of the data object that has the part."""
+    """Return the name of the object in the store that contains this byte range of backup data."""
     return f"{DATA}/{part.backup:012}-{part.object_id:016x}"
 
 
 def parts_of(manifest: Manifest) -> Iterator[tuple[Part, str]]:
-    """Yield every part of a backup, with a description of what it holds."""
+    """Yield each byte range of stored data that a manifest lists, with a description for errors."""
     for saved in manifest.topics:
         for number, partition in enumerate(saved.partitions):
             description = f"records of partition {number} of topic {saved.topic.name}"
@@ -66,9 +66,9 @@ def parts_of(manifest: Manifest) -> Iterator[tuple[Part, str]]:
 
 
 async def create_object(store: ObjectStore, name: str, content: bytes) -> bool:
-    """Write an object unless it exists, and return whether the store supports exclusive writes.
+    """Write an object unless it exists, and return whether the store supports such conditional writes.
 
-    If the store does not, the object is written regardless.
+    A store without that support overwrites an existing object.
     """
     try:
         with suppress(ObjectExists):  # A retry may have met its own first attempt.
@@ -80,7 +80,7 @@ async def create_object(store: ObjectStore, name: str, content: bytes) -> bool:
 
 
 class BackupRepository:
-    """The backups at one location. The methods raise StoreFailed or CommandFailed."""
+    """Reads and writes the backups at one location. The methods raise StoreFailed or CommandFailed."""
 
     def __init__(self, store: ObjectStore) -> None:
         self.store = store
@@ -95,7 +95,7 @@ class BackupRepository:
         return [int(name) for name in names if re.fullmatch("[0-9]{12}", name)]
 
     async def choose_manifest(self, number: int | None) -> Manifest:
-        """Return the backup that a user has asked for, which is the newest by default."""
+        """Return the manifest of the backup with this number, or of the newest backup for None."""
         if not (numbers := await self.backup_numbers()):
             raise CommandFailed(f"there is no backup in {self.location}")
         if number is not None and number not in numbers:
@@ -106,11 +106,11 @@ class BackupRepository:
         return await self.read_manifest(number or numbers[-1])
 
     async def read_manifest(self, number: int) -> Manifest:
-        """Return a backup's manifest. Raises Damaged, or ObjectMissing if it has been removed."""
+        """Return a backup's manifest. Raises BackupDamaged, or ObjectMissing if the backup was pruned."""
         return await self._load_manifest(manifest_name(number))
 
     async def newest_intact_manifest(self, numbers: list[int]) -> Manifest | None:
-        """Return the last of these backups whose manifest can be read."""
+        """Return the newest undamaged manifest among these backup numbers, or None."""
         for number in reversed(numbers):
             with suppress(BackupDamaged):
                 return await self.read_manifest(number)
@@ -141,7 +141,7 @@ class BackupRepository:
         )
 
     async def read(self, part: Part, description: str) -> bytes:
-        """Return the checked bytes of a part. Raises Damaged."""
+        """Download a byte range of backup data, and verify its checksum. Raises BackupDamaged."""
         try:
             content = await self.store.get(object_name(part), part.start, part.length)
         except ObjectMissing:
@@ -151,14 +151,14 @@ class BackupRepository:
         return content
 
     async def state(self, parts: Iterable[Part], description: str) -> State:
-        """Read the parts, and merge them into one State. Raises Damaged."""
+        """Download and merge pages of backed-up cluster state. Raises BackupDamaged."""
         state = State()
         for part in parts:
             state.MergeFromString(zstandard.decompress(await self.read(part, description)))
         return state
 
     def damage_error(self, part: Part, description: str, fault: str) -> BackupDamaged:
-        """Return the error for a part that cannot be used."""
+        """Return a BackupDamaged error that names the missing or corrupt object, and what it holds."""
         return BackupDamaged(
             f"the object {object_name(part)} in {self.location} {fault}; it holds {description}"
         )
@@ -187,7 +187,10 @@ def _with_checksum_header(body: bytes) -> bytes:
 
 
 class PartWriter:
-    """Writes the data of one backup. A part is durable after the next `flush`."""
+    """Writes the data of one backup to the object store, and packs small pieces into shared objects.
+
+    Each piece is located by a `Part`, and is durable after the next `flush`.
+    """
 
     def __init__(self, store: ObjectStore, number: int, environment: Environment) -> None:
         self._store = store
@@ -218,11 +221,11 @@ class PartWriter:
         return part
 
     async def add_state(self, serialized: bytes) -> Part:
-        """Store a page that `BackupRepository.state` can read."""
+        """Compress and store a page of serialized cluster state, and return its location."""
         return await self.add(zstandard.compress(serialized, 1))
 
     async def flush(self) -> None:
-        """Return once all parts that `add` has returned are stored."""
+        """Upload the buffered small pieces, so that everything that was added so far is in the store."""
         async with self._lock:
             if self._pack:
                 name = object_name(Part(backup=self._number, object_id=self._pack_id))
@@ -230,11 +233,14 @@ class PartWriter:
                 self._pack, self._pack_id = bytearray(), self._new_id()
 
     def keep(self) -> None:
-        """Protect the objects written so far from `discard_unreferenced`, as a partial manifest will list them."""
+        """Mark the objects written so far as listed in a partial manifest, so they are not deleted."""
         self._unreferenced_objects.clear()
 
     async def discard_unreferenced(self) -> None:
-        """Try to delete the objects that no manifest lists. Never call this once a commit has begun."""
+        """Try to delete the objects that this writer stored and that no manifest lists yet.
+
+        Never call this once `commit_manifest` has been called, because the final manifest may list them.
+        """
         with suppress(StoreFailed):
             for name in self._unreferenced_objects:
                 await self._store.delete(name)

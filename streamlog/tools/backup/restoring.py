@@ -69,9 +69,10 @@ class Restorer:
     async def prepare(
         self, manifest: Manifest, choice: RestoreOptions, *, verify: bool = True, erase: bool = True
     ) -> RestorePlan:
-        """Return the plan, after checking that the cluster accepts it and that its data is intact.
+        """Plan the restore, and check that the cluster accepts it and that the backup is intact.
 
-        Without `verify`, the data only has to be present. Without `erase`, erased records come back.
+        Without `verify`, checksums are not read, and the objects only have to exist. Without `erase`,
+        records whose keys were erased after the backup are restored too.
         """
         repository = self._repository
         saved = State()
@@ -112,7 +113,7 @@ class Restorer:
             )
 
     async def _load_erasures(self, plan: RestorePlan, target: Cut, choice: RestoreOptions) -> None:
-        """Load the erasures that the newest backup and the cluster know, so that `run` applies them."""
+        """Load the key erasures of the newest backup and of the cluster, for `run` to apply."""
         numbers = await self._repository.backup_numbers()
         newest = await self._repository.newest_intact_manifest(numbers) or plan.manifest
         if newest.number < numbers[-1] or plan.manifest.number < newest.erasures_known_since:
@@ -139,7 +140,7 @@ class Restorer:
         )
 
     async def run(self, plan: RestorePlan) -> None:
-        """Carry out the plan."""
+        """Create the planned topics, fill them with records, and restore the other planned state."""
         self._progress.begin_phase("creating topics")
         # ACLs must protect the records from the start, and quotas must not slow the restore down.
         await self._add_access_entries(
@@ -230,7 +231,10 @@ class Restorer:
             topic.topic_id = answer.topic.topic_id
 
     async def _fill_partition(self, plan: RestorePlan, topic: PlannedTopic, number: int) -> None:
-        """Append the saved records that a partition lacks. Empty batches fill the offsets below them."""
+        """Append the backed-up records that a partition does not have yet, at their original offsets.
+
+        The offsets before the first backed-up record are filled with empty batches.
+        """
         saved = topic.saved.topic
         bounds = saved.partitions[number]
         chunks = topic.saved.partitions[number].chunks
@@ -285,7 +289,10 @@ def _each_frame(frames: bytes) -> Iterator[bytes]:
 
 
 def _split_into_requests(items: Iterable[bytes], count_max: int) -> Iterator[list[bytes]]:
-    """Divide items among requests. An item that is larger than REQUEST_BYTES is sent alone."""
+    """Group encoded items into lists of at most `count_max` items and REQUEST_BYTES, one per request.
+
+    An item that is larger than REQUEST_BYTES gets a list of its own.
+    """
     some = list[bytes]()
     size_bytes = 0
     for item in items:

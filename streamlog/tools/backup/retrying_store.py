@@ -16,11 +16,11 @@ _ResultT = TypeVar("_ResultT")
 
 
 class RetryingStore:
-    """Implements `ObjectStore` on another store, and repeats requests that raise StoreUnavailable.
+    """Wraps an `ObjectStore`, and retries the requests that raise StoreUnavailable.
 
-    A request is repeated for PATIENCE_S. If no request at all has succeeded for that long, new ones
-    are not repeated, so that a command does not wait again for each step of its clean-up.
-    `note` reports the waiting, at most once in PATIENCE_S.
+    A request is retried for RETRY_TIMEOUT_S. If no request at all has succeeded for that long, new ones
+    are not retried, so that a command does not wait again for each step of its clean-up.
+    The callback `note` reports the waiting to the user, at most once in RETRY_TIMEOUT_S.
     """
 
     def __init__(self, store: ObjectStore, note: Callable[[str], None]) -> None:

@@ -51,9 +51,9 @@ class SavedBackup(NamedTuple):
 
 
 class BackupSaver:
-    """Makes the backups of one cluster at one location, whose lock the caller holds.
+    """Makes backups of one cluster at one location. The caller must hold the location's lock.
 
-    The methods raise CommandFailed, StoreFailed or ClientError. They may be called again afterwards.
+    The methods raise CommandFailed, StoreFailed or ClientError, and may be called again after an error.
     """
 
     def __init__(
@@ -103,7 +103,10 @@ class BackupSaver:
     async def _copy_cluster(
         self, number: int, base: Manifest, writer: PartWriter, hold: QueueHold
     ) -> Manifest:
-        """Copy the cluster up to some cut, and return the manifest."""
+        """Take a snapshot of the cluster, copy the partitions up to it, and return the manifest.
+
+        If retention or compaction removes needed records meanwhile, continue with a newer snapshot.
+        """
         for done in range(ROUNDS_MAX):
             self._progress.begin_phase("choosing a consistent moment")
             known = {source: state.version for source, state in base.states.items()}
@@ -151,7 +154,7 @@ class BackupSaver:
     async def _begin_manifest(
         self, cut: Cut, number: int, base: Manifest, writer: PartWriter
     ) -> Manifest:
-        """Store the cut's state, and return a new manifest with the reusable chunks of `base`."""
+        """Store the snapshot's state, and return a new manifest that reuses the data of `base`."""
         if base.cluster_id not in ("", cut.cluster_id):
             raise CommandFailed(
                 f"{self._repository.location} has the backups of cluster {base.cluster_id}, and this is"
@@ -193,7 +196,10 @@ class BackupSaver:
     async def _add_erasures(
         self, cut: Cut, manifest: Manifest, writer: PartWriter, *, rewrites_all: bool
     ) -> bool:
-        """Store the erasures that the manifest lacks. Return False if some earlier ones are not known."""
+        """Store the cluster's key erasures that the manifest does not list yet.
+
+        Return False if the list has a gap, because some earlier erasures are no longer known.
+        """
         await writer.flush()
         saved: list[Erasure] = []
         is_whole = True
@@ -221,7 +227,10 @@ class BackupSaver:
     async def _copy_partitions(
         self, manifest: Manifest, writer: PartWriter, *, is_exact: bool
     ) -> list[str]:
-        """Copy the partitions into the manifest, and return the topics that need a later cut."""
+        """Copy the partitions' records to the store, and list the copies in the manifest.
+
+        Return the topics that lost needed records meanwhile, and so need a newer snapshot.
+        """
         copies = [
             copy
             for saved in manifest.topics

@@ -21,7 +21,10 @@ READS_AT_ONCE: Final = 8
 async def find_missing_objects(
     repository: BackupRepository, manifest: Manifest
 ) -> list[BackupDamaged]:
-    """Return an error for each part whose object is missing or too short. This reads no data."""
+    """Return an error for each piece of a backup whose object is missing or too short.
+
+    Only the objects' sizes are checked, and no data is read.
+    """
     sizes = {each.name: each.size_bytes for each in await repository.store.list_objects(DATA)}
     return [
         repository.damage_error(part, what, "is cut short" if name in sizes else "is missing")
@@ -33,7 +36,10 @@ async def find_missing_objects(
 async def find_damaged_objects(
     repository: BackupRepository, manifest: Manifest, tally: BackupProgress
 ) -> list[BackupDamaged]:
-    """Return an error for each missing part or, if none is missing, for each that fails its checksum."""
+    """Download all of a backup's data, and return an error for each piece that fails its checksum.
+
+    If objects are missing, return only the errors for those, without downloading anything.
+    """
     if problems := await find_missing_objects(repository, manifest):
         return problems
     tally.begin_phase("verifying", sum(part.length for part, _ in parts_of(manifest)))

@@ -38,10 +38,9 @@ class RunLimits:
 
 
 def random_values(record_bytes: int) -> list[bytes]:
-    """Return random values of this size.
+    """Return random record values of `record_bytes` bytes each.
 
-    They are hexadecimal digits, which zstd compresses to half, like much of what applications
-    write.
+    They consist of hexadecimal digits, which zstd compresses to half, like typical application data.
     """
     count = max(1, min(VALUES_MAX, VALUES_BYTES_MAX // record_bytes))
     return [os.urandom((record_bytes + 1) // 2).hex().encode()[:record_bytes] for _ in range(count)]
@@ -123,10 +122,9 @@ class ArrivalTimes(NamedTuple):
 async def consume_load(
     consumer: Consumer, topic: str, progress: ProgressMeter, limits: RunLimits, *, follow: bool
 ) -> ArrivalTimes:
-    """Read all partitions from their start until a limit or, without `follow`, until their current
-    end.
+    """Consume all partitions from their start until one of the `limits` is reached.
 
-    Raises ClientError.
+    Without `follow`, also stop at the partitions' current end. Raises ClientError.
     """
     loop = asyncio.get_running_loop()
     pairs = [(topic, number) for number in await consumer.partitions_for(topic)]

@@ -54,7 +54,7 @@ def pem_bundle(certificates: Iterable[x509.Certificate]) -> bytes:
 
 
 def new_key() -> ec.EllipticCurvePrivateKey:
-    """Return a new key on P-256, which every TLS library supports."""
+    """Return a new ECDSA private key on the curve P-256, which every TLS library supports."""
     return ec.generate_private_key(ec.SECP256R1())
 
 
@@ -81,12 +81,12 @@ def issue_certificate(
     """Create a key and its certificate.
 
     Args:
-        ca: The CA that signs it.
+        ca: The CA that signs the certificate.
         common_name: 1 to 64 characters. For a client, it is the user's name.
-        usages: SERVER, CLIENT or PEER.
+        usages: SERVER_USAGES, CLIENT_USAGES or PEER_USAGES.
         hosts: DNS names and IP addresses.
         node_id: The node that a peer certificate identifies.
-        validity: The time until it expires. A negative one gives an expired certificate.
+        validity: The time until the certificate expires. A negative time gives an expired one.
     """
     names = [_host_to_general_name(host) for host in hosts]
     if node_id is not None:
@@ -136,7 +136,11 @@ def is_issued_by(certificate: x509.Certificate, ca: x509.Certificate) -> bool:
 
 
 def _authority_key_identifier(ca: CertifiedKey) -> x509.AuthorityKeyIdentifier:
-    """Return the key identifier from the CA's certificate, as other programs use other hashes."""
+    """Return the Authority Key Identifier for the certificates that this CA signs.
+
+    It is copied from the CA's certificate if possible, because other programs compute it with other
+    hashes.
+    """
     try:
         stated = ca.certificate.extensions.get_extension_for_class(x509.SubjectKeyIdentifier)
     except x509.ExtensionNotFound:

@@ -63,8 +63,9 @@ def init(
     clients: Iterable[str] = (),
     validity: timedelta = VALIDITY,
 ) -> list[Path]:
-    """Create the missing CAs, nodes and clients, and return the new folders. `nodes` maps ids to
-    hosts.
+    """Create the CAs and the certificate folders of nodes and clients that `root` does not have yet.
+
+    `nodes` maps node ids to their host names. Return the new folders.
     """
     with _lock_directory(root, create=True):
         before = list(root.iterdir())
@@ -97,8 +98,9 @@ def renew(root: Path, validity: timedelta = VALIDITY) -> list[Path]:
 
 
 def trust_new_cas(root: Path) -> list[Path]:
-    """Run step 1 of a rotation: create new CAs and add them to the bundles. Return the bundles'
-    paths.
+    """Run step 1 of a CA rotation: create new CAs, and add them to the files of trusted CAs.
+
+    Return the paths of those files.
     """
     with _lock_directory(root):
         if any(root.glob("ca/*.old.crt")):
@@ -130,7 +132,10 @@ def reissue_by_new_cas(root: Path, validity: timedelta = VALIDITY) -> list[Path]
 
 
 def drop_old_cas(root: Path) -> list[Path]:
-    """Run step 3 of a rotation: remove the old CAs from the bundles. Return the bundles' paths."""
+    """Run step 3 of a CA rotation: remove the old CAs from the files of trusted CAs.
+
+    Return the paths of those files.
+    """
     with _lock_directory(root):
         if any(root.glob("ca/*.next.pem")):
             raise _rotation_order_error("the old CAs still sign", "reissue")
@@ -146,7 +151,7 @@ def drop_old_cas(root: Path) -> list[Path]:
 
 
 def load_ca(root: Path, ca: str) -> CertifiedKey:
-    """Return the CA that currently signs. `ca` is "peer-ca" or "ca"."""
+    """Read the key and certificate that currently sign for the CA "peer-ca" or "ca"."""
     path = root / "ca" / f"{ca}.pem"
     certificate = read_certificates(path)[0]
     key = read_key(path)
@@ -159,7 +164,7 @@ def load_ca(root: Path, ca: str) -> CertifiedKey:
 
 
 def write_key_and_certificate(path: Path, pair: CertifiedKey) -> None:
-    """Write NAME.crt and NAME.key."""
+    """Write the private key and the certificate to `path` with the suffixes .key and .crt."""
     write_atomically(path.with_suffix(".key"), pair.key_pem, PRIVATE_MODE)
     write_atomically(path.with_suffix(".crt"), pair.certificate_pem, PUBLIC_MODE)
 
@@ -214,7 +219,10 @@ def _reissue_leaves(root: Path, validity: timedelta, *, new_keys: bool) -> list[
 
 
 def _signing_ca(root: Path, kind: CertificateKind, validity: timedelta) -> CertifiedKey:
-    """Return the CA for a kind of certificate. Raises CommandFailed if the CA would expire first."""
+    """Return the CA that signs this kind of certificate.
+
+    Raises CommandFailed if the CA expires before a new certificate with this `validity` would.
+    """
     ca = load_ca(root, kind.ca)
     end = ca.certificate.not_valid_after_utc
     if datetime.now(UTC) + validity > end:
@@ -234,7 +242,7 @@ def _leaf_paths(root: Path) -> list[Path]:
 
 
 def _bundle_paths(root: Path) -> dict[Path, str]:
-    """Return the path of each bundle of trusted CAs, with the name of its CA."""
+    """Return the path of each file of trusted CAs, mapped to the CA that it lists: "ca" or "peer-ca"."""
     beside = [(leaf, CERTIFICATE_KINDS[leaf.stem].ca) for leaf in _leaf_paths(root)]
     return {root / "ca.crt": "ca"} | {leaf.with_stem(ca): ca for leaf, ca in beside}
 

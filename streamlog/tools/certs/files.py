@@ -41,8 +41,8 @@ def read_key(path: Path) -> PrivateKeyTypes:
 def write_atomically(path: Path, content: bytes, mode: int) -> None:
     """Create or replace a file atomically. Raises CommandFailed.
 
-    A node must still be able to read a replaced file. So it keeps its owner and its group's read
-    permission, if this user may set them.
+    A replaced file keeps its owner and its group's read permission, if this user may set them, so that a
+    node can still read it.
     """
     try:
         descriptor, temporary = tempfile.mkstemp(prefix=".new-", dir=path.parent)

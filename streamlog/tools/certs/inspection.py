@@ -24,9 +24,9 @@ from streamlog.tools.certs.files import read_certificates, read_key
 
 
 def inspect(path: Path) -> list[dict[str, Any]]:
-    """Return a row for each certificate in a file, or in a directory and its folders.
+    """Return a table row that describes each certificate in a file, or in a directory and its folders.
 
-    All copies of a CA share one row. Raises CommandFailed if there is no such file.
+    All copies of a CA share one row. Raises CommandFailed if no certificate file is found.
     """
     if path.is_file():
         files = {path}

@@ -20,7 +20,10 @@ from streamlog.tools.certs.authority import PEER_USAGES, CertifiedKey, issue_cer
 
 
 def main(settings_file: Path, ca_folder: Path) -> None:
-    """Write the peer files that the node's settings name, using the CA in tls.crt and tls.key."""
+    """Issue this pod's peer certificate, and write it to the paths that the node's settings file names.
+
+    The signing CA is read from tls.crt and tls.key in `ca_folder`.
+    """
     if not settings_file.exists():
         sys.exit(
             f"error: {settings_file} does not exist. Add nodes with the chart's value `replicas`,"

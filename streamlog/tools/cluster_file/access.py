@@ -19,10 +19,10 @@ ENTRIES_PER_CALL: Final = 1_000
 def access_steps(
     admin: Admin, present: ClusterLayout, wanted: ClusterLayout, removed: Collection[Acl | Quota]
 ) -> Iterator[PlanStep]:
-    """Yield the steps that store the wanted entries and delete the `removed` ones.
+    """Yield the plan steps that add or change the file's ACLs and quotas, and delete the `removed` ones.
 
-    Denials are added first and deleted last. An interruption between two steps therefore never
-    leaves a permission without a denial that limits it.
+    Deny ACLs are added first and deleted last. An interruption between two steps therefore never leaves
+    an allow ACL without the deny ACL that limits it.
     """
     quotas = {each.user: each for each in present.access if isinstance(each, Quota)}
     changes: dict[Acl | Quota, LayoutChange] = {}

@@ -12,7 +12,7 @@ from streamlog.model.settings.setting import Setting, format_for_display
 
 @dataclass(frozen=True, slots=True)
 class Difference:
-    """One field that changes. None means that the field does not exist on that side."""
+    """The old and the new value of one field that `apply` changes. An absent value is None."""
 
     name: str
     before: Any
@@ -48,7 +48,7 @@ class LayoutChange:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class PlanStep:
-    """One call to the cluster, which makes all of its changes or none."""
+    """One admin call of `streamlog apply`, with the changes that it makes atomically."""
 
     changes: Sequence[LayoutChange]
     apply: Callable[[], Awaitable[object]]
@@ -62,14 +62,17 @@ class PlanStep:
 
 
 def as_json(value: object) -> str:
-    """Format a text or a structure on one line."""
+    """Format a value as JSON on one line, to show it in a plan."""
     return json.dumps(value, ensure_ascii=False)
 
 
 def setting_differences(
     known: Mapping[str, Setting[Any]], before: Mapping[str, str] | None, after: Mapping[str, str]
 ) -> list[Difference]:
-    """Compare the effective values of settings. `before` is None for a new topic or queue."""
+    """Return the settings whose values differ. A missing setting counts as its default.
+
+    `before` is None for a new topic or queue.
+    """
 
     def difference(key: str) -> Difference:
         setting = known[key]

@@ -37,7 +37,10 @@ CALLS_AT_ONCE: Final = 4
 
 @dataclass(frozen=True, slots=True)
 class TopicLayout:
-    """The definition of a topic. A number is 0 if the file leaves it to the cluster."""
+    """A topic's partition count, replication factor and settings, in a cluster file or in a cluster.
+
+    A count is 0 if the file leaves it to the cluster's default.
+    """
 
     partitions: int = 0
     replication_factor: int = 0
@@ -48,7 +51,7 @@ class TopicLayout:
 
 @dataclass(frozen=True, slots=True)
 class QueueLayout:
-    """The definition of a queue."""
+    """A queue's bindings, settings and labels, in a cluster file or in a cluster."""
 
     bindings: tuple[Binding, ...]
     settings: Mapping[str, str]
@@ -69,7 +72,10 @@ class QueueLayout:
 
 @dataclass(slots=True)
 class ClusterLayout:
-    """The topics, queues, ACLs and quotas of a file or a cluster. A cluster's line numbers are all 0."""
+    """The topics, queues, ACLs and quotas that a cluster file describes, or that a cluster has.
+
+    Each has the number of its line in the file, which is 0 if it was read from a cluster.
+    """
 
     sections: Collection[str]
     topics: dict[str, TopicLayout] = field(default_factory=dict)
@@ -81,22 +87,23 @@ class ClusterLayout:
 
 
 def section_of(entry: Acl | Quota) -> str:
-    """Return the section of the file that holds the entry."""
+    """Return "acls" or "quotas", the section of a cluster file in which the entry belongs."""
     return "acls" if isinstance(entry, Acl) else "quotas"
 
 
 def redacted_label(name: str, value: str) -> tuple[str, str]:
-    """Return a queue's label with its secrets hidden, as users without permission to alter it see it."""
+    """Return a queue label with its secrets hidden, as shown to users who may not alter the queue."""
     return redact_urls(name), REDACTED if is_secret_name(name) else redact_urls(value)
 
 
 async def read_layout(
     admin: Admin, sections: Collection[str], settings_of: Collection[str] | None = None
 ) -> ClusterLayout:
-    """Read the parts of these sections that the user may see from the cluster. Raises ClientError.
+    """Read the topics, queues, ACLs and quotas that the user may see from a cluster. Raises ClientError.
 
-    `settings_of` limits the topics whose settings are read, because each takes a call. Settings
-    that only a newer release knows are left out, so that `apply` never resets them.
+    `sections` chooses among these four. `settings_of` limits the topics whose settings are read, because
+    each takes a call. Settings that only a newer release knows are left out, so that `apply` never resets
+    them.
     """
     layout = ClusterLayout(sections)
 

@@ -38,7 +38,10 @@ class LayoutPlan:
 
 
 async def make_plan(admin: Admin, wanted: ClusterLayout, prune: Collection[str]) -> LayoutPlan:
-    """Read the cluster and return the plan. It deletes only in the sections of `prune`."""
+    """Compare the cluster with the file's layout, and return the steps that make the cluster match.
+
+    Anything that the file does not list is deleted only if its section, such as "topics", is in `prune`.
+    """
     sections = set(wanted.sections)
     if wanted.queues or "topics" in prune:
         sections |= {"topics", "queues"}

@@ -38,7 +38,10 @@ def queue_step(
     wanted: QueueLayout,
     topics: Collection[str],
 ) -> PlanStep | None:
-    """Return the step that makes the queue match, if one is needed. `topics` will exist by then."""
+    """Return the plan step that creates or alters a queue to match the file, or None if it matches.
+
+    `topics` are the topics that will exist when the step runs.
+    """
     old_labels = present.labels if present else {}
     labels = _keep_redacted_labels(wanted.labels, old_labels)
     new_labels = {key: text for key, text in labels.items() if old_labels.get(key) != text}
@@ -87,7 +90,7 @@ def queue_step(
 
 
 def _keep_redacted_labels(wanted: Mapping[str, str], present: Mapping[str, str]) -> dict[str, str]:
-    """Return the wanted labels, but keep a present one if either is the other's redacted form."""
+    """Return the file's labels, but keep the cluster's label where only redaction makes them differ."""
     labels = dict(wanted)
     for label in wanted.items():
         if (hidden := redacted_label(*label)) in present.items():

@@ -35,7 +35,10 @@ from streamlog.tools.cluster_file.parsing import CONDITION_LISTS
 
 
 class _Dumper(yaml.SafeDumper):
-    """Writes a tuple on one line, and quotes unusual text so that it is read back exactly."""
+    """A YAML dumper that writes tuples on one line, and quotes text that is not printable ASCII.
+
+    The quotes ensure that such text is read back exactly.
+    """
 
     def represent_data(self, data: Any) -> Any:
         if isinstance(data, tuple):
@@ -115,7 +118,7 @@ def _quota_fields(quota: Quota, *, units: bool) -> dict[str, Any]:
 def _setting_fields(
     settings: Mapping[str, str], known: Mapping[str, Setting[Any]], *, units: bool
 ) -> dict[str, Any]:
-    """Return stored settings as numbers, booleans and text."""
+    """Convert settings from their stored strings to numbers, booleans and text for a cluster file."""
     fields = {}
     for key, text in sorted(settings.items()):
         shown = format_for_display(known, key, text) if units else text
@@ -138,7 +141,7 @@ def _condition_fields(condition: HeaderCondition) -> dict[str, Any]:
 
 
 def _acl_entries(acls: list[Acl]) -> list[dict[str, Any]]:
-    """Return one entry for all operations that a principal is allowed or denied on a resource."""
+    """Return the ACLs as entries of a cluster file, merging those that differ only in operation."""
     operations: dict[Acl, list[str]] = {}
     for acl in acls:
         shared = replace(acl, operation=Operation.ALL)

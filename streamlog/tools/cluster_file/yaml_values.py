@@ -51,7 +51,10 @@ class InvalidFile(Exception):
 
 @dataclass(frozen=True, slots=True)
 class YamlValue:
-    """A scalar, a list or a mapping. Its methods raise InvalidFile if it is of another kind."""
+    """A parsed YAML scalar, list or mapping, with its line number.
+
+    A method that expects one of these kinds raises InvalidFile if the value is of another.
+    """
 
     line: int
     content: str | list[YamlValue] | dict[str, YamlValue]
@@ -60,7 +63,7 @@ class YamlValue:
     is_null: bool = False
 
     def refusal(self, allowed: str) -> InvalidFile:
-        """Return an error that names the value and says what is allowed."""
+        """Return an InvalidFile error that quotes this value, and asks for the `allowed` kind instead."""
         if isinstance(self.content, str):
             shown = repr(redact_and_truncate(self.content, 100)) if self.content else "empty"
         else:
@@ -78,7 +81,7 @@ class YamlValue:
         return self.content
 
     def number_text(self) -> str:
-        """Return a scalar that the caller will read as a number."""
+        """Return a scalar's text for parsing as a number. Refuse a leading zero, as in octal."""
         if re.fullmatch("[-+]?0[0-9]+", self.text()):
             raise self.refusal("a number without a leading zero, which some tools read as octal")
         return self.text()
@@ -98,7 +101,7 @@ class YamlValue:
         raise self.refusal("a mapping, with one 'name: value' per line")
 
     def fields(self, *known: str, required: Sequence[str] = ()) -> dict[str, YamlValue]:
-        """Return the entries of a mapping that may only have these keys."""
+        """Return a mapping's entries. Raises InvalidFile for an unknown or a missing key."""
         entries = self.mapping()
         names = (*required, *known)
         for key, value in entries.items():
@@ -117,7 +120,7 @@ MISSING: Final = YamlValue(1, "", is_null=True)
 
 
 def read_yaml(text: str) -> YamlValue:
-    """Return the only document of a text. Raises InvalidFile."""
+    """Parse a text that contains at most one YAML document. Raises InvalidFile."""
     if re.match(r'\s*\{\s*"', text):
         text = _JSON_ESCAPE.sub(lambda m: json.loads(f'"{m[0]}"') if m[1] else m[0], text)
     if control := yaml.reader.Reader.NON_PRINTABLE.search(text):
@@ -139,7 +142,7 @@ def read_yaml(text: str) -> YamlValue:
 
 
 class _Reader:
-    """Builds values from the parser's events, and resolves aliases and merge keys."""
+    """Builds `YamlValue` objects from PyYAML's parser events, and resolves aliases and merge keys."""
 
     def __init__(self, events: Iterator[Any]) -> None:
         self._events = events

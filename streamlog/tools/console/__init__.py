@@ -1,9 +1,13 @@
 """The web console, which renders pages on the server from data that it gets through the client.
 
-A request passes `guard`, gets its user's client from `sessions`, and is answered by one of `pages`,
-which receives it as a `visit`. `proxy` knows the path prefix, and `fairness` divides the console's
-limits among its users. `decoding` turns records with a registered schema into fields, and
-`schema_text` lays out and compares schemas. `application` ties these together.
+- `application` takes each request through `guard`, which stops cross-site attacks, to one of `pages`.
+- `visit` is the request as a page's handler receives it. `sessions` keeps a client for each login.
+- `proxy` finds the path prefix and the visitor's address. `fairness` divides limits among users.
+- `surveys` runs costly queries in the background, and caches their results. `cluster` has the queries
+  that several pages share, and `group_state` chooses the status label of a consumer group.
+- `search` finds records, `decoding` decodes those with a registered schema, and `values` formats bytes.
+- `schema_text` lays out and compares schemas, `charts` draws time series, and `rendering` sets up the
+  templates.
 
 Invariants:
 - The console has no credentials or permissions of its own. It makes every call as the visitor.

@@ -56,7 +56,7 @@ _STATIC_FILE: Final = re.compile(rf"{STATIC}/([a-z]+\.[a-z]+)")
 
 
 class RequestRefused(Exception):
-    """The console itself refuses the request, with this HTTP status."""
+    """The console, not the cluster, refuses an HTTP request. `status` is the HTTP status to send."""
 
     def __init__(self, status: int, message: str) -> None:
         super().__init__(message)
@@ -233,7 +233,10 @@ class Console:
         return response
 
     def _cookie_name(self, prefix: str) -> str:
-        """Return a name that includes the prefix, since consoles behind a proxy may share a port."""
+        """Return the session cookie's name, which includes the console's port and path prefix.
+
+        The prefix is needed because consoles behind a proxy may share a port.
+        """
         return f"streamlog-{self._port}{prefix.replace('/', '.')}"
 
     def _set_cookie(self, request: Request, response: Response, prefix: str, cookie: str) -> None:

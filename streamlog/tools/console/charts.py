@@ -20,13 +20,13 @@ HEIGHT = 100
 
 @dataclass(frozen=True, slots=True)
 class ChartScale:
-    """Formats the values of a chart, and ends its axis at a round number of one of the `units`."""
+    """How a chart formats its values, and the units, such as MiB, to which its y axis is rounded."""
 
     form: Callable[[float], str]
     units: tuple[int, ...] = (1,)
 
     def axis_top_for(self, value: float) -> float:
-        """Return the top of an axis that fits the value. Half of the top is a round number too."""
+        """Return a round maximum for the y axis that is at least `value`, and whose half is round too."""
         unit = max((each for each in self.units if each <= value), default=1)
         count = max(value / unit, 2)
         power = 10.0 ** math.floor(math.log10(count))
@@ -67,7 +67,7 @@ class Chart:
 def combine_series(
     history: Iterable[Series], name: str, how: Callable[[list[float]], float] = sum
 ) -> Points:
-    """Merge all nodes' series of this name, using `how` to combine the values of each time."""
+    """Merge all nodes' time series of one metric. `how` combines the values that share a timestamp."""
     by_time: dict[int, list[float]] = {}
     for series in history:
         if series.name == name:
@@ -82,7 +82,7 @@ def latest_value(points: Points) -> float | None:
 
 
 def build_chart(series: Mapping[str, Points], scale: ChartScale) -> Chart | None:
-    """Build a chart from series by their labels. Return None if there are no points."""
+    """Build a chart with one line for each labelled time series. Return None if there are no points."""
     times = [at_ms for points in series.values() for at_ms in points]
     if not times:
         return None

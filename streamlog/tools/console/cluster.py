@@ -27,8 +27,9 @@ DESCRIBED_AT_ONCE: Final = 4
 
 @dataclass(slots=True)
 class StorageTotals:
-    """The totals of one node or topic. `size_bytes` counts all replicas, and `offsets` only
-    leaders.
+    """The size and the record count of one node or one topic.
+
+    `size_bytes` is summed over all replicas. `offsets`, the record count, is summed over leaders only.
     """
 
     size_bytes: int = 0
@@ -68,12 +69,18 @@ def lag_sort_key(lag: ConsumerGroupLag | None) -> tuple[float, int]:
 
 
 async def storage_survey(visit: PageVisit) -> ConsoleSurvey[ClusterStorage]:
-    """Return the survey of storage, which needs the permission to describe the cluster."""
+    """Return the cached background query for the storage totals of nodes and topics.
+
+    It needs the permission to describe the cluster.
+    """
     return await visit.survey("storage", lambda: _collect_storage(visit.admin))
 
 
 async def lag_survey(visit: PageVisit) -> ConsoleSurvey[dict[str, ConsumerGroupLag]]:
-    """Return the survey of lag by group name. It omits groups whose coordinator does not answer."""
+    """Return the cached background query for each consumer group's lag.
+
+    Its result omits the groups whose coordinator does not answer.
+    """
     return await visit.survey("lags", lambda: _collect_lags(visit.admin))
 
 

@@ -29,15 +29,15 @@ _ENCODER: Final = json.JSONEncoder(ensure_ascii=False)
 
 
 class HasKeyAndValue(Protocol):
-    """A record, a queue's message or a dead letter."""
+    """Anything with a key and a value to decode: a record, a queue's message or a dead letter."""
 
     @property
     def key(self) -> bytes | None:
-        """The stored key."""
+        """The key's raw bytes, or None if there is no key."""
 
     @property
     def value(self) -> bytes | None:
-        """The stored value."""
+        """The value's raw bytes, or None if the value is null."""
 
 
 StoredT = TypeVar("StoredT", bound=HasKeyAndValue)
@@ -46,7 +46,7 @@ ResultT = TypeVar("ResultT")
 
 @dataclass(frozen=True, slots=True)
 class DecodedContent:
-    """A key or a value, with the outcome of decoding it."""
+    """A record's raw key or value, with its fields as JSON if a registered schema could decode it."""
 
     stored: bytes | None
     decoded: bytes | None = None
@@ -57,7 +57,7 @@ class DecodedContent:
 
     @property
     def preview(self) -> str | None:
-        """The start of the fields on one line, or else the start of the stored bytes."""
+        """A one-line preview of the decoded JSON, or of the raw bytes if they were not decoded."""
         return preview(self.decoded or self.stored)
 
 
@@ -77,7 +77,10 @@ class DecodedRecord(NamedTuple):
 
 
 class RecordDecoder:
-    """Decodes the records of one request. Do not use it from two tasks at once."""
+    """Decodes keys and values with their registered schemas, for one HTTP request.
+
+    Do not use it from two tasks at once.
+    """
 
     def __init__(self, schemas: SchemaCache) -> None:
         self._decoder = LenientDecoder(schemas)
@@ -100,7 +103,7 @@ class RecordDecoder:
         return results
 
     async def previews(self, records: Sequence[HasKeyAndValue]) -> list[Previews]:
-        """Return the key and the value of each record as a list shows them."""
+        """Return a one-line preview of each record's decoded key and value, for a table of records."""
         return await self.each(
             records, lambda r: Previews(self.content(r.key).preview, self.content(r.value).preview)
         )
@@ -134,7 +137,10 @@ class RecordDecoder:
 
 
 def _run_time_slice(pending: Iterator[ResultT]) -> list[ResultT]:
-    """Collect results for about TURN_S, so that a cancelled request soon frees its thread."""
+    """Take results from the iterator for about TIME_SLICE_S, and return them.
+
+    Working in short slices lets a cancelled request free its thread soon.
+    """
     results = []
     end_s = time.monotonic() + TIME_SLICE_S
     for result in pending:

@@ -36,7 +36,7 @@ class ConcurrencyLimit(NamedTuple):
 
 
 class TooBusy(Exception):
-    """The caller has reached its limit of running and waiting work."""
+    """A browser, an account or the whole console has too many tasks in progress to start another."""
 
 
 class FairLimiter:
@@ -65,7 +65,7 @@ class FairLimiter:
 
     @asynccontextmanager
     async def acquire(self, caller: Requester) -> AsyncIterator[None]:
-        """Wait until the caller may run the block. Raises TooBusy."""
+        """Wait for a free slot under each limit, and hold them during the block. Raises TooBusy."""
         async with AsyncExitStack() as lines:
             for key, limit, whose in (
                 (caller, self._browser_limit, "your browser has"),
@@ -96,9 +96,9 @@ class FairLimiter:
 
 
 def key_to_evict(owners: Mapping[KeyT, Requester]) -> KeyT:
-    """Choose the entry to evict: the first one of the busiest browser of the busiest account.
+    """Choose which entry to evict from a full cache, given the owner of each key.
 
-    The busiest is the one that owns the most keys.
+    It is the first key of the browser that owns the most keys, within the account that owns the most.
     """
     ((account, _),) = Counter(owner.account for owner in owners.values()).most_common(1)
     ((caller, _),) = Counter(

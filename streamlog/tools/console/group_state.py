@@ -16,7 +16,7 @@ _BADGE_TONES: Final = {GroupPhase.STABLE: "good", GroupPhase.RECONCILING: "warni
 
 
 class GroupBadge(NamedTuple):
-    """The text of a badge, and its class in the style sheet."""
+    """The status label of a consumer group, such as "stuck", and the CSS class that colors it."""
 
     text: str
     tone: str
@@ -28,7 +28,7 @@ def current_stall(group: GroupDescription) -> GroupStall:
 
 
 def group_badge(group: GroupDescription, stall: GroupStall) -> GroupBadge:
-    """Return the group's badge, which shows its phase unless it is stuck, slow, behind or degraded."""
+    """Return a consumer group's status label: a problem such as "stuck", or else its phase."""
     if stall.is_stuck:
         return GroupBadge("stuck", "critical")
     if group.phase is GroupPhase.STABLE:

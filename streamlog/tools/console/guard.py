@@ -43,7 +43,7 @@ class CrossSiteGuard:
         self._secret = secrets.token_bytes(32)
 
     def is_own_host(self, headers: Headers) -> bool:
-        """Return whether the request is addressed to one of the console's own names."""
+        """Return whether the request's Host header names this console. This stops DNS rebinding."""
         return is_known_host(headers.get("host", ""), self._names)
 
     def csrf_token_for(self, cookie: str) -> str:

@@ -52,19 +52,25 @@ class ProxySettings:
         self.prefix = self._validate_prefix(path, f"--public-url {public_url!r}")
 
     def prefix_of(self, request: Request) -> str:
-        """Return the prefix, such as "/streamlog", or "". Raises ValueError for a bad header."""
+        """Return the path prefix under which the console is served, such as "/streamlog", or "".
+
+        Raises ValueError for an invalid X-Forwarded-Prefix header.
+        """
         sent = request.headers.get("x-forwarded-prefix", "")
         return self.prefix or self._validate_prefix(sent, f"X-Forwarded-Prefix {sent[:50]!r}")
 
     def uses_https(self, request: Request) -> bool:
-        """Return whether the browser's connection has TLS, which the proxy may have ended."""
+        """Return whether the browser connects over HTTPS, even if a proxy terminates the TLS."""
         headers = request.headers
         origin_scheme = headers.get("origin", "").partition(":")[0]
         schemes = (self.scheme, request.url.scheme, origin_scheme, headers.get("x-forwarded-proto"))
         return "https" in schemes
 
     def visitor_address(self, request: Request) -> str:
-        """Return the visitor's IP address, or for IPv6 its /64 network, which one user may own."""
+        """Return the visitor's IP address, for applying limits.
+
+        An IPv6 address is reduced to its /64 network, because one user may own the whole network.
+        """
         peer = request.client.host if request.client else ""
         forwarded = ",".join(request.headers.getlist("x-forwarded-for")).split(",")
         found = ""
@@ -97,7 +103,7 @@ class ProxySettings:
 
 
 def without_prefix(path: str, prefix: str) -> str:
-    """Return the console's own path for a request, whether or not the proxy stripped the prefix."""
+    """Remove the proxy's path prefix from a request's path, unless the proxy has already done so."""
     return (path[len(prefix) :] or "/") if f"{path}/".startswith(f"{prefix}/") else path
 
 

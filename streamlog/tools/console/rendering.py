@@ -18,9 +18,9 @@ EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 def url(path: str, /, **fields: object) -> str:
-    """Return the path with the non-empty fields as its query string.
+    """Return a URL with the path, and with the non-empty fields as its query string.
 
-    Names of topics and the like go into the query rather than the path, because any text is safe there.
+    Names, such as a topic's, go into the query rather than the path, because any text is safe there.
     """
     query = urlencode({name: value for name, value in fields.items() if value not in (None, "")})
     return f"{path}?{query}" if query else path
@@ -40,7 +40,7 @@ def seconds_text(seconds: float) -> str:
 
 
 def timestamp_text(unix_ms: int, timespec: str = "seconds") -> str:
-    """Format a timestamp in UTC, or as a number if a producer chose one beyond the calendar."""
+    """Format Unix milliseconds as a UTC time, or as "@NUMBER" if they are out of range for a date."""
     try:
         at = EPOCH + timedelta(milliseconds=unix_ms)
     except OverflowError:
@@ -59,10 +59,10 @@ def _or_dash(form: Callable[..., str]) -> Callable[..., str]:
 
 
 def _escape_invisible(value: object) -> object:
-    """Escape the invisible characters of every value that a template prints.
+    """Replace the invisible characters of a value by escapes. Jinja calls this for each printed value.
 
-    A value that is HTML already passes unchanged. A template uses the filter `e` for that, where the
-    exact text matters: in a form field, which is sent back, and in text that has several lines.
+    A value that is already HTML passes unchanged. So a template applies the filter `e` where the exact
+    text must be kept: in a form field, which is sent back, and in text that has several lines.
     """
     return value if hasattr(value, "__html__") else printable(str(value))
 

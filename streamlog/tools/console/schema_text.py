@@ -27,7 +27,7 @@ _dumps: Final = json.JSONEncoder(ensure_ascii=False).encode
 
 
 class DiffLine(NamedTuple):
-    """A line of a schema or of a diff. Its number is None on the side that lacks the line."""
+    """A line in the diff of two schemas. An added line has no old number, and a removed one no new."""
 
     kind: Literal["same", "removed", "added", "skipped"]
     old_number: int | None
@@ -36,14 +36,17 @@ class DiffLine(NamedTuple):
 
 
 def schema_lines(schema: SchemaDefinition) -> list[str]:
-    """Return the lines of a schema. The registry stores JSON on a single line, so it is indented."""
+    """Return a schema's text as lines for display. JSON, which is stored on one line, is indented."""
     if schema.schema_type == "PROTOBUF":
         return schema.text.rstrip("\n").split("\n")
     return list(_json_lines("", json.loads(schema.text), "", 0))
 
 
 def lines_with_references(schema: SchemaDefinition) -> list[str]:
-    """Return a schema's lines, preceded by its references, since versions may differ only in those."""
+    """Return a schema's lines for a diff, preceded by a line for each reference to another schema.
+
+    Two versions may differ only in their references.
+    """
     return [
         *(
             f"// {each.name} refers to version {each.version} of {each.subject}"
@@ -54,9 +57,9 @@ def lines_with_references(schema: SchemaDefinition) -> list[str]:
 
 
 def diff_lines(old: Sequence[str], new: Sequence[str]) -> list[DiffLine]:
-    """Return the changed lines with some context, or nothing if the texts are the same.
+    """Return the diff of two texts, with some lines of context, or [] if they are equal.
 
-    At most one line more than LINES_MAX is returned.
+    The result is cut at LINES_MAX + 1 lines, so that the caller can tell whether it is too long to show.
     """
     return [] if old == new else list(islice(_iter_diff_lines(old, new), LINES_MAX + 1))
 
@@ -106,7 +109,10 @@ def _skipped_lines_marker(count: int) -> DiffLine:
 
 
 class _BoundedMatcher(SequenceMatcher[str]):
-    """Bounds difflib's search, which can take cubic time. The result is then correct, but longer."""
+    """A difflib matcher with limits on time and size, since difflib's search can take cubic time.
+
+    Beyond a limit, the diff is still correct, but longer than necessary.
+    """
 
     def __init__(self, old: list[str], new: list[str]) -> None:
         super().__init__(None, old, new)
@@ -117,7 +123,10 @@ class _BoundedMatcher(SequenceMatcher[str]):
     def find_longest_match(
         self, alo: int = 0, ahi: int | None = None, blo: int = 0, bhi: int | None = None
     ) -> Match:
-        """Prefer a common start or end, which is cheap to find, and search only within limits."""
+        """Return the common prefix or suffix of the two ranges if there is one, which is cheap.
+
+        Otherwise run difflib's search, or report no match if the time or size limit is exceeded.
+        """
         old = self._old[alo:ahi]
         new = self._new[blo:bhi]
         if size := _common_prefix_length(old, new):

@@ -50,7 +50,10 @@ class SearchFilter:
     header: str = ""
 
     def matches(self, decoder: RecordDecoder, record: ConsumerRecord) -> bool:
-        """Return whether the record matches, as stored or as decoded. Case matters."""
+        """Return whether a record passes the filter, which is case-sensitive.
+
+        The key and the value may match either in their raw bytes or in their decoded JSON.
+        """
         return (
             self._has_header(record)
             and decoder.contains(record.key, self.key)
@@ -112,8 +115,9 @@ async def search(
     *,
     newest: bool,
 ) -> SearchPage:
-    """Return the next page, searching backwards from the end if `newest` is set. Raises
-    ClientError.
+    """Search the `remaining` offsets for the next page of matching records. Raises ClientError.
+
+    With `newest`, the search runs backwards from the newest records.
     """
     step = -1 if newest else 1
     unread = {pair: offsets[::step] for pair, offsets in remaining.items()}
@@ -155,7 +159,10 @@ async def _search_windows(
     *,
     newest: bool,
 ) -> dict[TopicPartition, list[RecordPreview]]:
-    """Return up to a page of matches from each window, starting at its end if `newest` is set."""
+    """Scan one offset range per partition, and return up to a page of matching records from each.
+
+    With `newest`, return the last matches of each range, newest first.
+    """
     found = {pair: deque[RecordPreview](maxlen=PAGE_RECORDS) for pair in windows}
     consumer.assign([])  # This clears the partitions that the last scan paused.
     scan = Scan(consumer, [OffsetRange(p, each.start, each.stop) for p, each in windows.items()])

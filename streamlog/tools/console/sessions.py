@@ -31,14 +31,14 @@ STORED_VALUES_MAX: Final = 64
 
 
 def new_cookie() -> str:
-    """Return a random value that cannot be guessed."""
+    """Return an unguessable random value for a session cookie."""
     return secrets.token_urlsafe(32)
 
 
 class LinkedValueStore(Generic[T]):
-    """Stores values on the server under random names, so that a link can refer to them.
+    """Keeps values, such as search cursors, under random names, so that a URL can refer to them.
 
-    Beyond KEPT_MAX values, the oldest value of the visitor who has the most is evicted.
+    Beyond STORED_VALUES_MAX values, the oldest value of the visitor who has the most is evicted.
     """
 
     def __init__(self) -> None:
@@ -46,7 +46,7 @@ class LinkedValueStore(Generic[T]):
         self._owners: dict[str, Requester] = {}
 
     def put(self, value: T, owner: Requester = NOBODY) -> str:
-        """Keep the value, and return its name."""
+        """Store the value, and return the random name under which it can be looked up."""
         name = secrets.token_urlsafe(9)
         self._values[name] = value
         self._owners[name] = owner
@@ -65,7 +65,7 @@ class LinkedValueStore(Generic[T]):
 
 
 class ConsoleSession:
-    """The client of one user, with that user's surveys, search cursors and confirmation messages."""
+    """One login to the console: its client, cached queries, search cursors and confirmation messages."""
 
     def __init__(self, bootstrap: str, security: Security) -> None:
         self.client = Client(bootstrap, client_id="console", policy=POLICY, security=security)
@@ -86,9 +86,9 @@ class ConsoleSession:
 
 
 class ConsoleSessions:
-    """The sessions of all visitors, by cookie.
+    """The login sessions of all visitors, by cookie.
 
-    Only the CA and the TLS switch of `security` are used, because a login or a client certificate
+    From `security`, only `ca_file` and `tls` are used, because a login or a client certificate in it
     would apply to every visitor. An invalid `ca_file` raises ValueError.
     """
 
@@ -108,9 +108,10 @@ class ConsoleSessions:
         return self._by_cookie.get(cookie, self.anonymous)
 
     async def log_in(self, user: str, password: str, token: str, address: str = "") -> str:
-        """Log in by password, API key or JWT, and return a new cookie. Raises ClientError, ValueError.
+        """Log in by password, API key or JWT, and return the cookie of the new session.
 
-        A cluster without logins accepts anybody. The session then counts against the `address`.
+        A cluster without authentication accepts anybody. The limit on sessions per user then applies to
+        the visitor's IP `address`. Raises ClientError and ValueError.
         """
         if token:
             security = replace(self._tls_settings, token=token)

@@ -32,7 +32,10 @@ RESULT_AGE_S_MAX: Final = 120
 
 
 class ConsoleSurvey(Generic[T]):
-    """A query that runs in the background, with its latest result: a `value`, an `error` or neither."""
+    """A costly query to the cluster that runs in the background, with its cached result.
+
+    The result is in `value` or `error`. Both are None while there is no recent result.
+    """
 
     def __init__(self, owner: Requester = NOBODY) -> None:
         self.owner = owner
@@ -50,13 +53,13 @@ class ConsoleSurvey(Generic[T]):
 
     @property
     def is_pending(self) -> bool:
-        """Whether a new result is expected soon."""
+        """Whether the query is running or has never finished, so that the page should reload soon."""
         return self._is_running or self._answered_at_s == -inf
 
     async def refresh_if_due(self, run_query: Callable[[], Awaitable[T]], wait_s: float) -> None:
-        """Run the query again if its pause is over, and wait up to `wait_s` for the result.
+        """Run the query again if the cooldown after its last run is over, and wait up to `wait_s`.
 
-        Do not wait if the previous run took longer than `wait_s`.
+        Do not wait for the result if the previous run took longer than `wait_s`.
         """
         age_s = time.monotonic() - self._answered_at_s
         if age_s > RESULT_AGE_S_MAX:
@@ -69,7 +72,7 @@ class ConsoleSurvey(Generic[T]):
             self.task.result()  # Raise any unexpected exception of the task.
 
     def end_pause(self) -> None:
-        """End the pause, so that the next `refresh_if_due` runs the query again."""
+        """End the cooldown after the last run, so that the next `refresh_if_due` runs the query."""
         self._pause_s = 0
 
     async def _run(self, run_query: Callable[[], Awaitable[T]]) -> None:
@@ -91,14 +94,17 @@ class ConsoleSurvey(Generic[T]):
 
 
 class SurveyCache:
-    """The surveys of one session. A survey's key must include everything that its query depends on."""
+    """The background queries of one console session, with their cached results, by key.
+
+    A key must include everything that its query depends on.
+    """
 
     def __init__(self) -> None:
         self._by_key: dict[Hashable, ConsoleSurvey[Any]] = {}
         self._cancelled: set[asyncio.Task[None]] = set()
 
     def of(self, key: Hashable, caller: Requester = NOBODY) -> ConsoleSurvey[Any]:
-        """Return the survey with this key, or a new one."""
+        """Return the background query with this key, and create it if it is not cached."""
         survey = self._by_key.pop(key) if key in self._by_key else ConsoleSurvey[Any](caller)
         survey.is_shared |= survey.owner != caller
         self._by_key[key] = survey
@@ -107,9 +113,9 @@ class SurveyCache:
         return survey
 
     def invalidate(self, caller: Requester) -> None:
-        """Expire the cached results, so that the caller's next page shows the change that it made.
+        """Expire the cached results, so that a visitor's next page shows the change that they made.
 
-        Surveys that other visitors wait for are not cancelled.
+        Queries that other visitors also use are not cancelled.
         """
         for key, survey in list(self._by_key.items()):
             if survey.owner == caller and not survey.is_shared:
@@ -118,7 +124,7 @@ class SurveyCache:
                 survey.end_pause()
 
     async def close(self) -> None:
-        """Cancel all running surveys."""
+        """Cancel all running background queries, and wait until they have ended."""
         for key in list(self._by_key):
             self._drop(key)
         await asyncio.gather(*self._cancelled, return_exceptions=True)

@@ -58,10 +58,10 @@ def as_hex(data: bytes) -> str:
 
 
 def as_json(data: bytes) -> list[tuple[str, str]] | None:
-    """Return the data as indented JSON, in pairs of token kind and text.
+    """Pretty-print JSON data for syntax highlighting, as a list of (token kind, text) pairs.
 
-    Return None if the data is not JSON, or is longer than SHOWN_BYTES_MAX. Only whitespace changes,
-    so long numbers, escapes and repeated names stay as they were written.
+    Return None if the data is not JSON, or is longer than SHOWN_BYTES_MAX. Only whitespace changes, so
+    long numbers, escapes and repeated names stay as they were written.
     """
     if len(data) > SHOWN_BYTES_MAX:
         return None
@@ -91,7 +91,7 @@ def as_json(data: bytes) -> list[tuple[str, str]] | None:
 
 
 def highlighted(line: str) -> list[tuple[str, str]]:
-    """Split a line of a schema into pairs of token kind and text, to color its quoted parts."""
+    """Split a line of a schema into (token kind, text) pairs, so that quoted strings get a color."""
     pieces = _QUOTED.split(line, HIGHLIGHTED_MAX)
     parts = [("", pieces[0])]
     for quoted, rest in zip(pieces[1::2], pieces[2::2], strict=True):
@@ -100,7 +100,10 @@ def highlighted(line: str) -> list[tuple[str, str]]:
 
 
 def _decode_if_text(begin: bytes) -> str | None:
-    """Return the text, or None if the data is binary. The last character may be incomplete."""
+    """Decode the first bytes of a key or value as UTF-8, or return None if they look binary.
+
+    An incomplete last character is ignored.
+    """
     try:
         text = codecs.getincrementaldecoder("utf-8")().decode(begin)
     except UnicodeDecodeError:

@@ -30,7 +30,7 @@ REFRESH_WAIT_S: Final = 1.0
 
 @dataclass(frozen=True, slots=True)
 class TablePage(Generic[T]):
-    """The rows of one page of a table; `number` counts from 1."""
+    """One page of a paginated HTML table: its rows, its number from 1, and the table's totals."""
 
     rows: Sequence[T]
     number: int
@@ -39,7 +39,7 @@ class TablePage(Generic[T]):
 
 
 class RequestFields(dict[str, str]):
-    """The fields of a query or a form. A missing field reads as an empty string."""
+    """The fields of a URL's query string or of a posted form. A missing field reads as ""."""
 
     def __missing__(self, name: str) -> str:
         return ""
@@ -55,17 +55,20 @@ class RequestFields(dict[str, str]):
         raise ValueError(f"{name} is {text!r}, but must be a whole number, {allowed}")
 
     def place(self, name: str) -> PositionSpec:
-        """Parse a field as a position in a log. A time without a zone is UTC. Raises ValueError."""
+        """Parse a field as a position in a log, such as an offset or a time. Raises ValueError.
+
+        A time without a zone is UTC.
+        """
         now_ms = time.time_ns() // 1_000_000
         return parse_position(name, self[name].strip(), now_ms, lambda at: at.replace(tzinfo=UTC))
 
 
 @dataclass
 class PageVisit:
-    """One request, as the handler of a page receives it.
+    """One HTTP request to the console, as a page's handler receives it, with the user's session.
 
-    `path` is the page's own path, without the `prefix`. `shown` holds the values that every template
-    gets.
+    `path` is the page's path without the proxy's `prefix`. `shown` holds the variables that every
+    template gets.
     """
 
     path: str
@@ -85,7 +88,10 @@ class PageVisit:
     async def survey(
         self, key: Hashable, run_query: Callable[[], Awaitable[T]]
     ) -> ConsoleSurvey[T]:
-        """Start a background query if necessary, and wait for it until the page must be sent."""
+        """Return the cached background query for `key`, and run it again if a refresh is due.
+
+        Wait only briefly for the result, so that a slow query does not delay the page.
+        """
         survey: ConsoleSurvey[T] = self.session.surveys.of(key, self.caller)
         self._surveys.append(survey)
         patience_s = REFRESH_WAIT_S if self.query["wait"] else FIRST_LOAD_WAIT_S
@@ -97,13 +103,19 @@ class PageVisit:
         return RecordDecoder(self.session.schemas)
 
     def read_slot(self) -> AbstractAsyncContextManager[None]:
-        """Return a context that limits concurrent reads of records, the console's most costly work."""
+        """Return a context manager that limits how many reads of records a visitor runs at once.
+
+        Reading records is the console's most costly work.
+        """
         return self.reads.acquire(self.caller)
 
     async def reading_survey(
         self, key: Hashable, run_query: Callable[[], Awaitable[T]]
     ) -> ConsoleSurvey[T]:
-        """Run a survey that reads records. Accounts do not share it, so none waits for another."""
+        """Run a background query that reads records, within the visitor's limit on such reads.
+
+        The query is cached for each account separately, so that no account waits for another's limit.
+        """
 
         async def in_turn() -> T:
             async with self.read_slot():
@@ -113,7 +125,7 @@ class PageVisit:
         return await self.survey((self.caller.account, key), in_turn)
 
     def paged(self, rows: Sequence[T]) -> TablePage[T]:
-        """Return the rows that the query field `page` selects. Raises ValueError."""
+        """Return the page of the rows that the URL's `page` parameter selects. Raises ValueError."""
         pages = max(1, -(-len(rows) // PAGE_ROWS))
         number = min(self.query.number("page", 1) or 1, pages)
         return TablePage(
@@ -126,7 +138,7 @@ class PageVisit:
         return [row for row in rows if part in text_of(row).casefold()]
 
     def url(self, path: str, /, **fields: object) -> str:
-        """Return the address of a page or a static file, as the browser must request it."""
+        """Return the URL of a console page or a static file, including the proxy's path prefix."""
         return url(self.prefix + path, **fields)
 
     def here(self, **changed: object) -> str:

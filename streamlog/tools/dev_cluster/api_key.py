@@ -8,7 +8,10 @@ from streamlog.tools.local_cluster import ADMIN, LocalCluster
 
 
 async def provide_api_key(cluster: LocalCluster) -> None:
-    """Write an API key of the admin to the token file, unless it has a valid one. Raises ClientError."""
+    """Create an API key for the admin user in the token file, unless the file has a valid key.
+
+    Raises ClientError.
+    """
     with suppress(ClientError, ValueError):
         kept = Security(ca_file=cluster.ca_file, token_file=cluster.token_file)
         async with Admin(cluster.bootstrap, security=kept) as admin:

@@ -23,7 +23,10 @@ _TOPIC: Final = re.compile(r'(?: topic=|"topic": )(\S+)')
 
 
 class ClientWarnings:
-    """Reads new warnings about Kafka clients from the nodes' logs, and ignores those of earlier runs."""
+    """Follows the nodes' log files for warnings about misconfigured Kafka clients.
+
+    Lines that were logged before this object was created are ignored.
+    """
 
     def __init__(self, logs: Iterable[Path]) -> None:
         self._positions = dict.fromkeys(logs, 0)
@@ -33,7 +36,10 @@ class ClientWarnings:
                 self._positions[log] = log.stat().st_size
 
     def read_new(self) -> list[str]:
-        """Return the new warnings with their log's name. Each event comes once for each topic."""
+        """Return the warnings logged since the last call, each prefixed with its log file's path.
+
+        Each kind of warning is returned only once per topic.
+        """
         found = []
         for log in self._positions:
             for line in self._new_lines(log):

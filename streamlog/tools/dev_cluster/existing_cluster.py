@@ -20,10 +20,11 @@ OTHER_DIRECTORY_HINT: Final = "use another directory for a new cluster"
 
 
 def nodes_to_start(directory: Path, requested: int | None, note: NoteCallback) -> int | None:
-    """Return `requested`, or else the size of the directory's cluster, or None if there is none.
+    """Return how many nodes to start: `requested`, or else as many as the directory's cluster has.
 
-    Raises CommandFailed if the cluster is running, if `requested` nodes are not a majority of its
-    controllers, or if the directory holds something else.
+    Return None if neither gives a number. Raises CommandFailed if the cluster is running, if
+    `requested` nodes are not a majority of its controllers, or if the directory holds something other
+    than a cluster.
     """
     if directory.exists() and not directory.is_dir():
         raise CommandFailed(f"{directory} is a file, not a directory", EXIT_USAGE)

@@ -1,6 +1,11 @@
 """Finds what is wrong with a cluster, why it matters, and how to fix it (docs/operators/doctor.md).
 
-`survey` queries the cluster and returns `ClusterFacts`. `checks` evaluates the facts without I/O.
+- `survey` queries the cluster, and returns the `ClusterFacts` that `facts` defines.
+- `checks` evaluates the facts without I/O, and returns the results that `finding` defines.
+- `replicas`, `cleaning`, `stalls` and `protection` evaluate replication, log cleaning, stuck consumer
+  groups and security settings, for the checks and for other commands.
+- `subscriptions` finds the SNS subscriptions that have stopped delivering.
+
 `streamlog doctor`, `streamlog cluster status` and the console all show the resulting findings.
 Importing this package does not load the client, so a command prints its help quickly.
 """

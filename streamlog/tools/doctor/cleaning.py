@@ -25,7 +25,7 @@ _POSTPONEMENT_REASONS: Final = {
 
 
 class ReplicaCleaningState(StrEnum):
-    """The state of a replica's cleaning. The members are listed worst first."""
+    """The health of a replica's log cleaning, such as compaction. The members are listed worst first."""
 
     BLOCKS_READERS = "refuses readers"
     """The replica is the leader, and refuses readers of older records until it has caught up."""
@@ -43,9 +43,10 @@ class ReplicaCleaningState(StrEnum):
 def cleaning_state(
     replica: ReplicaDescription, peers: Iterable[ReplicaDescription] = ()
 ) -> ReplicaCleaningState | None:
-    """Return the worst state that applies, or None if the replica is not cleaned.
+    """Return the state of a replica's log cleaning, or None if its topic needs no cleaning.
 
-    `peers` are the replicas of its partition. Only their leader knows that an order is postponed.
+    If several states apply, return the worst. `peers` are the partition's replicas. They are needed
+    because only the leader knows that a cleaning is postponed.
     """
     if (cleaning := replica.cleaning) is None:
         return None
@@ -66,7 +67,7 @@ def cleaning_state(
 
 
 def is_postponed_by_queue(replicas: Iterable[ReplicaDescription]) -> bool:
-    """Return whether a queue keeps the leader of one of these replicas from ordering a cleaning."""
+    """Return whether the log cleaning of any of these replicas is postponed because of a queue."""
     return any(each.cleaning and each.cleaning.postponed_by == "queue" for each in replicas)
 
 
@@ -82,7 +83,10 @@ def queues_holding_retention(topic: str, queues: Iterable[QueueDescription]) -> 
 
 
 def postponement_reason(cleaning: ReplicaCleaning, holders: Sequence[str]) -> str:
-    """Return a clause that says why the leader orders no cleaning. `holders` are from `queues_holding_retention`."""
+    """Return a clause that says why a partition's leader postpones its log cleaning.
+
+    `holders` are the queues that still need the records, as `queues_holding_retention` returns them.
+    """
     why = _POSTPONEMENT_REASONS.get(cleaning.postponed_by, f"it waits for: {cleaning.postponed_by}")
     return (
         f"{why} ({join_first_names(holders)})"
@@ -92,7 +96,7 @@ def postponement_reason(cleaning: ReplicaCleaning, holders: Sequence[str]) -> st
 
 
 def cleaning_remarks(cleaning: ReplicaCleaning, holders: Sequence[str]) -> list[str]:
-    """Return a sentence for each thing that delays the cleaning, or that the delay causes."""
+    """Return sentences that explain why a replica's log cleaning is delayed, and with what effect."""
     found = []
     if cleaning.failure:
         found.append(f"The last pass failed: {cleaning.failure}.")

@@ -43,7 +43,7 @@ DEAD_LETTERS_MAX: Final = 100
 
 
 class GapCause(StrEnum):
-    """The reason why a request got no answer."""
+    """Why one of the doctor's requests failed: a refused login, missing permissions, or another error."""
 
     LOGIN = "login"
     RIGHTS = "rights"
@@ -61,7 +61,10 @@ class SurveyGap:
 
 @dataclass(frozen=True, slots=True)
 class MessagingFacts:
-    """The facts about AMQP and MQTT clients. It includes only the bindings from or to topics."""
+    """The exchanges, queues, connections and MQTT sessions that the doctor collected from a cluster.
+
+    Of the bindings, it has only those that lead from or to topics.
+    """
 
     usage: MessagingUsage | None = None
     exchanges: Sequence[Exchange] = ()
@@ -74,9 +77,9 @@ class MessagingFacts:
 
 @dataclass(frozen=True)
 class ClusterFacts:
-    """The data that one survey collected from a cluster, which the doctor's checks evaluate.
+    """The data that the doctor collected from a cluster in one run, which its checks evaluate.
 
-    A field is empty if the survey did not request it, or got no answer.
+    A field is empty if the doctor did not request it, or got no answer.
     """
 
     now_ms: int

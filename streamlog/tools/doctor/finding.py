@@ -50,7 +50,10 @@ class Finding:
 
 
 class Symptom(NamedTuple):
-    """The problem, remedy and command that a check found. With the check's data, it is a `Finding`."""
+    """A problem as a check function reports it, with a remedy and an optional shell command.
+
+    `run_checks` adds the check's name, severity and impact to make it a `Finding`.
+    """
 
     problem: str
     remedy: str
@@ -74,7 +77,7 @@ def command(words: str, *operands: object, **options: object) -> str:
 
 
 def join_first_names(names: Iterable[object]) -> str:
-    """Join the first NAMED_MAX names with commas, and add "..." if there are more."""
+    """Join the first NAMES_LISTED_MAX names with commas, and add "..." if there are more."""
     texts = list(map(str, names))
     return ", ".join(
         [*texts[:NAMES_LISTED_MAX], *(["..."] if len(texts) > NAMES_LISTED_MAX else [])]

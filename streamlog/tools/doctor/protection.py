@@ -60,7 +60,7 @@ class ClusterProtection:
     def is_unsecured(self) -> bool | None:
         """Whether any node admits unauthenticated clients or peers.
 
-        It is None if no reporting node does, but some node did not report.
+        The value is None if all nodes that reported are secured, but some node did not report.
         """
         if self._node_ids_where(lambda node: {node.peer_tls, node.authentication} != {"required"}):
             return True

@@ -23,9 +23,9 @@ def group_by_partition(replicas: Iterable[ReplicaDescription]) -> ReplicasByPart
 
 
 def has_exact_record_counts(replicas: Iterable[ReplicaDescription]) -> bool:
-    """Return whether offset differences in these replicas are exact record counts, not upper bounds.
+    """Return whether subtracting offsets gives the exact number of records in all these replicas.
 
-    Return False if there are no replicas.
+    Otherwise it gives only an upper bound. Return False if there are no replicas.
     """
     return {each.dense_offsets and not each.has_holes for each in replicas} == {True}
 

@@ -49,7 +49,7 @@ class UnfinishedRecords:
 
     @property
     def can_skip(self) -> bool:
-        """Whether a reset to `records.end_offset` drops the cause and no other record."""
+        """Whether the group is stuck on one record, which a reset can skip without losing others."""
         return self.is_cause and self.is_one_record and self.starts_at_first_unread
 
     @property
@@ -64,7 +64,7 @@ class UnfinishedRecords:
 
     @property
     def why_not_skip(self) -> str:
-        """A sentence that says why skipping is not offered. It is empty if `can_skip`."""
+        """A sentence that says why the operator should not skip these records, or "" if `can_skip`."""
         if not self.is_one_record:
             return "The member received these records as a batch, so it is not known which one it is working on."
         if not self.is_cause:
@@ -100,9 +100,9 @@ class GroupStall:
 
 
 def find_stall(group: GroupDescription, now_ms: int) -> GroupStall:
-    """Find what is stalled in a consumer group, whose description must include its lag.
+    """Return the partitions and members of a consumer group that make no progress.
 
-    `now_ms` is the Unix time in milliseconds.
+    The group's description must include its lag. `now_ms` is the Unix time in milliseconds.
     """
     idle = {each.member_id for each in group.findings if each.kind == NO_PROGRESS}
     stuck = {(e.topic, e.partition): e for e in _stuck_partitions(group, idle, now_ms)}
@@ -135,9 +135,9 @@ def find_stall(group: GroupDescription, now_ms: int) -> GroupStall:
 
 
 def transaction_remark(group: GroupDescription, explained: Container[str] = ()) -> str:
-    """Return a clause about the lag that open transactions have caused for a while, or "".
+    """Return a clause that names the group's partitions that wait for an open transaction, or "".
 
-    It leaves out the `explained` partitions, which are named as in "orders/0".
+    Short waits are left out. So are the partitions in `explained`, which are named like "orders/0".
     """
     held = [
         f"{each.topic}/{each.partition}"

@@ -21,7 +21,7 @@ _OFFSET: Final = re.compile(r"[0-9]{1,18}")
 
 
 class StalledSubscription(NamedTuple):
-    """A subscription that is behind its topic."""
+    """An SNS subscription that has had an undelivered message for several minutes."""
 
     arn: str
     queue: str
@@ -31,7 +31,10 @@ class StalledSubscription(NamedTuple):
 async def find_stalled_subscriptions(
     admin: Admin, now_ms: int, topic: str
 ) -> list[StalledSubscription]:
-    """Return the stalled subscriptions of an SNS topic, given its name in the cluster."""
+    """Return an SNS topic's subscriptions that have stopped delivering.
+
+    `topic` is the name of the streamlog topic that holds the SNS topic's messages.
+    """
     labels = (await admin.describe_queue(topic)).labels
     if not (positions := dict(_subscription_positions(labels))):
         return []
@@ -48,7 +51,7 @@ async def find_stalled_subscriptions(
 
 
 def _subscription_positions(labels: Mapping[str, str]) -> Iterator[tuple[str, int]]:
-    """Yield the id and position of each subscription of a queue, if a gateway has stored one."""
+    """Yield each SNS subscription's id and delivery offset, which the SQS gateway stores in labels."""
     for key, protocol in labels.items():
         if protocol == "sqs" and (found := _PROTOCOL_LABEL.fullmatch(key)):
             texts = (labels.get(f"{kind}.{found[2]}", "") for kind in ("owner", "delivered"))

@@ -56,7 +56,10 @@ AnswerT = TypeVar("AnswerT")
 
 
 class DoctorSurvey:
-    """One inspection of a cluster. Its time limit starts when it is constructed."""
+    """Queries a cluster for the data that the doctor's checks need, and records the failed requests.
+
+    All requests share one time limit, which starts when the object is constructed.
+    """
 
     def __init__(self, admin: Admin, now_ms: int) -> None:
         self.admin = admin
@@ -68,14 +71,14 @@ class DoctorSurvey:
     @classmethod
     @asynccontextmanager
     async def of(cls, client: Client) -> AsyncIterator[DoctorSurvey]:
-        """Open a survey that uses the client's connection settings, but its own short timeouts."""
+        """Yield a `DoctorSurvey` that connects like `client`, but with its own short timeouts."""
         async with Admin(**{**client.settings, "policy": _POLICY}) as admin:
             yield cls(admin, client.settings["environment"].clock.wall_ms())
 
     async def request(self, subject: str, call: Callable[[], Awaitable[AnswerT]]) -> AnswerT | None:
-        """Make one request and return its answer.
+        """Make one request within the time limit, and return its answer, or None if it fails.
 
-        Return None if the request fails, which records a gap, or if its subject was just deleted.
+        A failure is added to `gaps` under `subject`, unless the topic, group or queue was just deleted.
         """
         left_s = min(REQUEST_TIMEOUT_MS / 1_000, self._deadline_s - self._loop.time())
         try:
@@ -98,7 +101,7 @@ class DoctorSurvey:
     async def request_each(
         self, kind: str, names: Iterable[str], call: Callable[[str], Awaitable[AnswerT]]
     ) -> dict[str, AnswerT]:
-        """Make one request per name, and return the successful answers by name."""
+        """Call `call` concurrently for each name, and return the successful answers by name."""
         waiting = iter(names)
         answers = dict[str, AnswerT]()
 
@@ -220,7 +223,7 @@ class DoctorSurvey:
         return [validated[subject] for subject, is_missing in missing.items() if is_missing]
 
     async def _find_schema_validations(self, facts: ClusterFacts) -> list[tuple[str, str]]:
-        """Return the topic and the part, "key" or "value", of each schema validation."""
+        """Return (topic, "key") or (topic, "value") wherever a topic validates against a schema."""
         modes = {
             each.name: {"key": each.key_schema_validation, "value": each.value_schema_validation}
             for each in facts.topics
@@ -257,12 +260,12 @@ class DoctorSurvey:
         )
 
     async def _count_dead_letters(self, queue: str) -> int | SqsDeadLetterQueue:
-        """Return the SQS dead-letter queue that holds a queue's dead letters, or else their number."""
+        """Return a queue's number of dead letters, or its SQS dead-letter queue if it uses one."""
         count = partial(self.admin.redrive_dead_letters, limit=DEAD_LETTERS_MAX, validate_only=True)
         return await sqs_dead_letter_queue(self.admin, queue) or await count(queue)
 
     async def _check_permissions(self, cluster: ClusterDescription | None) -> str:
-        """Return the caller's principal, and record a gap if it may not describe everything.
+        """Return the user's principal, and add to `gaps` if the user may not describe everything.
 
         Listings silently omit what a user may not see, so no other request would reveal that.
         """

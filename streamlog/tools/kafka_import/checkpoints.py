@@ -38,7 +38,7 @@ OffsetRuns = tuple[tuple[int, int], ...]
 
 
 def runs_of(offsets: Iterable[int]) -> OffsetRuns:
-    """Return ascending offsets as half-open ranges."""
+    """Group ascending offsets into half-open ranges of consecutive offsets."""
     runs: list[tuple[int, int]] = []
     for offset in offsets:
         runs.append((runs.pop()[0] if runs and runs[-1][1] == offset else offset, offset + 1))
@@ -52,7 +52,10 @@ def count_offsets_from(runs: OffsetRuns, offset: int) -> int:
 
 @dataclass(frozen=True, slots=True)
 class AppendIntent:
-    """A batch that is about to be appended, identified by its source offsets and its SHA-256."""
+    """A batch that the importer is about to append, as recorded beforehand in a checkpoint.
+
+    It has the batch's Kafka offsets and SHA-256, by which a restarted import recognizes a stored batch.
+    """
 
     runs: OffsetRuns
     digest: str
@@ -82,7 +85,7 @@ class ImportCheckpoint:
     version: Literal[1] = 1
 
     def to_json(self) -> bytes:
-        """Return the value of the checkpoint's record."""
+        """Serialize the checkpoint as JSON, for the value of a record in the checkpoint topic."""
         return json.dumps(asdict(self), separators=(",", ":"), ensure_ascii=False).encode()
 
     @classmethod
@@ -122,7 +125,10 @@ def _parse_runs(pairs: Any) -> OffsetRuns:
 
 
 def checkpoint_topic(topic: str) -> str:
-    """Return the name of a topic's checkpoint topic. It begins alike, so a prefix ACL covers both."""
+    """Return the name of the topic that stores the import checkpoints of `topic`.
+
+    The name begins with the topic's name, so that one prefix ACL covers both topics.
+    """
     if len(topic) > 228:
         topic = f"{topic[:228]}{crc32(topic.encode()):08x}"
     return topic + CHECKPOINT_TOPIC_SUFFIX
@@ -137,7 +143,7 @@ class ImportDestination:
         self.producer = client.producer(linger_ms=0, delivery_timeout_ms=delivery_timeout_ms)
 
     async def offset(self, pair: TopicPartition, position: str | int) -> int:
-        """Look up one offset, as `Admin.list_offsets` does."""
+        """Return a destination partition's offset at a position, such as "latest" or a timestamp."""
         return (await self.admin.list_offsets([pair], position))[pair].offset
 
     async def read(
@@ -177,13 +183,13 @@ class CheckpointLog:
         return None
 
     async def find_first_reaching(self, position: int) -> ImportCheckpoint | None:
-        """Return the oldest checkpoint that is at or beyond a source offset."""
+        """Return the oldest checkpoint whose import had reached this Kafka offset, or None."""
         at = await self._destination.offset(self._pair, position + 1)
         found = [each async for each in self._destination.read(self._pair, at, at + 1)]
         return self._parse_checkpoint(found[0]) if found else None
 
     async def write_fence(self) -> None:
-        """Append a fence, which makes this importer the only writer."""
+        """Append an empty record that stops any earlier importer from writing further checkpoints."""
         place = await self._destination.producer.append_batch(*self._pair, [(None, None, 0)])
         self._end = place.offset + 1
 

@@ -25,7 +25,7 @@ COMMIT_OFFSETS_MAX: Final = 2_000
 
 
 class GroupImportState(StrEnum):
-    """The state of the import of one consumer group. Each value is the text that the user reads."""
+    """The outcome of importing one consumer group's offsets. Each value is the text shown to the user."""
 
     MAPPED = "mapped"
     AHEAD = "ahead of the copy"
@@ -40,10 +40,10 @@ _STATE_BY_ERROR_REASON: Final = {
 
 
 def _commit_metadata(offset: int, source_offset: int | str = "") -> str:
-    """Return the metadata of an imported commit.
+    """Return the metadata string that marks a committed offset as written by the import.
 
-    It also names the destination offset, because some consumers commit the metadata that they
-    found.
+    Besides the Kafka offset, it names the destination offset. Some consumers copy the metadata that
+    they found into their own commits, and such a commit must not look imported.
     """
     return f"{offset} imported from Kafka's {source_offset}"
 
@@ -54,8 +54,9 @@ async def import_group_offsets(
     committed: Mapping[TopicPartition, int],
     copies: Mapping[TopicPartition, PartitionImport],
 ) -> GroupImportState:
-    """Map the offsets that a consumer group committed at the source, and commit them. Raises
-    ClientError.
+    """Translate a consumer group's Kafka offsets to the destination's offsets, and commit them there.
+
+    Raises ClientError.
     """
     wanted = {pair: min(offset, copies[pair].position) for pair, offset in committed.items()}
     try:
@@ -86,8 +87,9 @@ async def import_group_offsets(
 async def _imported_offsets(
     destination: ImportDestination, group: str, pairs: Mapping[TopicPartition, object]
 ) -> dict[TopicPartition, CommittedOffset] | None:
-    """Return the consumer group's offsets at the destination, or None if it committed in `pairs`
-    itself.
+    """Return the offsets that the import has committed for a consumer group at the destination.
+
+    Return None if the group's own consumers have committed in any of the partitions `pairs`.
     """
     try:
         known = await destination.admin.group_offsets(group)

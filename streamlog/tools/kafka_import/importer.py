@@ -39,7 +39,7 @@ class KafkaImporter:
         groups: Collection[str],
         tolerance: ImportTolerance,
     ) -> None:
-        """Import the offsets of the consumer groups in `groups`, or of all if it is empty."""
+        """Prepare the import. `groups` names the consumer groups to import, or is empty for all."""
         self._source = source
         self._destination = destination
         self._chosen_groups = groups
@@ -53,21 +53,24 @@ class KafkaImporter:
 
     @property
     def lag(self) -> int:
-        """The number of source offsets that are not copied yet, as of the last refresh."""
+        """The number of Kafka offsets left to copy, by the end offsets that were last fetched."""
         return sum(
             max(0, end - self.copies[pair].position)
             for pair, end in self._source_end_offsets.items()
         )
 
     def stall_reason(self) -> str | None:
-        """Return why the import is stalled, or None. A late refresh is blamed on the destination."""
+        """Return a message that says why the import makes no progress, or None if it is not stalled.
+
+        If neither client reports a problem but the periodic refresh is overdue, blame the destination.
+        """
         if trouble := self._source.stall_reason() or self._destination.producer.last_error:
             return str(trouble)
         stalled = time.monotonic() - self._refreshed_at_s > 5 * REFRESH_INTERVAL_S
         return "this cluster is slow or down ('streamlog cluster status')" if stalled else None
 
     async def catch_up(self) -> None:
-        """Copy the records that the source has now, and map the consumer groups."""
+        """Copy the records that Kafka has now, and import the consumer groups' offsets."""
         await self._refresh()
         # A consumer group that switches over too early then finds offsets, and skips nothing.
         await self._import_group_offsets()
@@ -78,7 +81,7 @@ class KafkaImporter:
         await self._import_group_offsets()
 
     async def follow(self) -> None:
-        """Keep copying records and mapping consumer groups until the task is cancelled."""
+        """Keep copying new records and consumer group offsets until the task is cancelled."""
 
         async def records() -> None:
             while True:
@@ -96,8 +99,9 @@ class KafkaImporter:
         await map_concurrently([records, groups], lambda loop: loop())
 
     async def finish(self) -> None:
-        """Catch up, check that the source is no longer used, and give the topics their final
-        settings.
+        """Complete the migration: copy what is left, and give the topics their final settings.
+
+        Raises CommandFailed if producers, transactions or consumers are still active in Kafka's topics.
         """
         await self._refresh()
         ends = await self._source.end_offsets(self.copies, stable=False)
@@ -131,7 +135,10 @@ class KafkaImporter:
         await self._apply_final_settings()
 
     async def source_group_offsets(self) -> dict[str, Offsets]:
-        """Return each consumer group's committed offsets in the imported topics, if it has any."""
+        """Return the offsets committed in Kafka for the imported topics, by consumer group.
+
+        A group without such offsets is left out.
+        """
         names = self._chosen_groups or await self._source.groups()
         return {
             group: ours
@@ -185,11 +192,10 @@ class KafkaImporter:
         )
 
     async def _partition_count(self, topic: str) -> int:
-        """Return the number of partitions at the source, and check that the topic was not
-        recreated.
+        """Return a Kafka topic's partition count. Raises CommandFailed if the topic was recreated.
 
-        This runs between reading and writing, because librdkafka keeps reading from a new topic
-        that has the same name.
+        This runs between reading records and writing them, because librdkafka keeps reading from a new
+        topic that has the same name.
         """
         now = await self._source.topic(topic)
         if now.identity != self._plans[topic].source_topic.identity:
@@ -203,7 +209,7 @@ class KafkaImporter:
         self._refreshed_at_s = time.monotonic()
 
     async def _refresh_topic(self, topic: str) -> None:
-        """Check the topic's fence, and start copying the partitions that are new to this run."""
+        """Check that no other importer has taken over the topic, and start copying new partitions."""
         plan = self._plans[topic]
         pairs = partitions_of(topic, await self._partition_count(topic))
         if pairs[0] in self.copies:
@@ -222,9 +228,9 @@ class KafkaImporter:
             self._source.assign({pair: self.copies[pair].position for pair in new})
 
     async def _apply_final_settings(self) -> None:
-        """Give the topics their final settings, unless retention would delete unread records.
+        """Give the topics their final settings, but keep retention off if it would delete unread records.
 
-        Segments end at other offsets than at the source, so the same retention may delete more.
+        The copy's segments end at other offsets than Kafka's, so the same retention may delete more.
         """
         admin = self._destination.admin
         names = [

@@ -40,7 +40,10 @@ INTENTS_MAX: Final = 8
 
 @dataclass(frozen=True, slots=True)
 class ImportTolerance:
-    """The problems that the user accepts. Each is reported through `note` instead of being raised."""
+    """Which problems an import may skip over, such as invalid records, instead of failing.
+
+    Each skipped problem is reported to the user through the callback `note`.
+    """
 
     note: Callable[[str], None]
     skip_deleted: bool = False
@@ -62,9 +65,10 @@ def _encode_record(
 
 
 class PartitionImport:
-    """Copies one partition. Methods raise CommandFailed and ClientError.
+    """Copies one Kafka partition into streamlog exactly once, and translates its offsets.
 
-    Only one task may write, but others may call `map_offset` at the same time.
+    Only one task may write, but others may call `map_offset` at the same time. The methods raise
+    CommandFailed and ClientError.
     """
 
     def __init__(
@@ -86,7 +90,7 @@ class PartitionImport:
 
     @property
     def position(self) -> int:
-        """The next source offset to read."""
+        """The next offset to read from the Kafka partition."""
         return self._state.position
 
     async def take_over(self) -> None:
@@ -103,7 +107,7 @@ class PartitionImport:
         await self.save_checkpoint()
 
     async def save_checkpoint(self) -> None:
-        """Write a checkpoint if the state has changed."""
+        """Write the import's progress to the checkpoint topic, if it has changed since the last write."""
         if self._state != self._saved_checkpoint:
             await self.checkpoint_log.write(self._state)
             self._saved_checkpoint = self._state
@@ -138,7 +142,10 @@ class PartitionImport:
         self._state = replace(self._state, position=max(self.position, position))
 
     def skip_deleted(self, start: int) -> None:
-        """Skip to the source's start offset, which has passed `position`, if the user allows that."""
+        """Skip the records that Kafka deleted before they were copied, and continue at offset `start`.
+
+        Raises CommandFailed unless the user gave `--skip-deleted`.
+        """
         gone = f"offsets {self.position} to {start - 1} of {self._name}"
         if not self._tolerance.skip_deleted:
             raise CommandFailed(
@@ -205,7 +212,10 @@ class PartitionImport:
                 self.size_bytes += len(content)
 
     async def _recover_intent(self) -> bool:
-        """Return whether a batch that the checkpoint announced was stored, and if so mark it copied."""
+        """Check whether an append with an unknown outcome was stored, and if so mark it as copied.
+
+        The checkpoint has the SHA-256 of each such batch. Return whether one of them is in the log.
+        """
         intents = {each.digest: each for each in self._state.intents}
         if not intents:
             return False
@@ -239,7 +249,10 @@ class PartitionImport:
         self.advance(intent.runs[-1][1])
 
     def _skip_foreign_records(self, end: int) -> None:
-        """Continue after the records that another producer wrote, if the user allows that."""
+        """Continue the import after records that another producer wrote to the destination partition.
+
+        Raises CommandFailed unless the user gave `--allow-mixed`.
+        """
         state = self._state
         if end < state.end:
             raise CommandFailed(

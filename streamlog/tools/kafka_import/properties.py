@@ -40,7 +40,10 @@ _JKS_MAGIC: Final = b"\xfe\xed\xfe\xed"
 
 
 def security_settings(path: Path) -> dict[str, str]:
-    """Return the file's settings for librdkafka. Raises ValueError, whose message shows no secret."""
+    """Read the TLS and SASL settings from a Kafka properties file, and convert them for librdkafka.
+
+    Raises ValueError, whose message shows no secret.
+    """
     # Java writes properties in ISO 8859-1.
     properties = _parse_properties(
         read_and_decode(partial(decode_text, fallback="latin-1"), OPTION, path)
@@ -84,7 +87,10 @@ def security_settings(path: Path) -> dict[str, str]:
 
 
 def _refuse_quotes(path: Path, properties: dict[str, str]) -> None:
-    """Refuse quotes that would silently become part of a value. A password may have them."""
+    """Raise ValueError for quotation marks that would silently become part of a property's value.
+
+    A password may contain them.
+    """
     for key, value in properties.items():
         if key == "sasl.jaas.config" and re.search(
             r"(username|password)\s*=\s*[\u2018-\u201e]", value

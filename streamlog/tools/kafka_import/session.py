@@ -52,10 +52,10 @@ class PlannedImport:
 async def plan_import(
     request: ImportRequest, connection: Mapping[str, Any], policy: CallPolicy
 ) -> AsyncIterator[PlannedImport]:
-    """Plan an import, and keep both clusters connected until the block ends.
+    """Connect to both clusters and yield a planned import. The connections last until the block ends.
 
-    `connection` holds the client's arguments for the destination. The timeouts of `policy` apply
-    only while planning. Raises CommandFailed or ClientError.
+    `connection` holds the client's arguments for the destination. The timeouts of `policy` apply only
+    while planning. Raises CommandFailed or ClientError.
     """
     async with Admin(**connection, policy=policy) as admin:
         cluster_id = (await admin.describe_cluster()).cluster_id

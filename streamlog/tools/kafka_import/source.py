@@ -51,7 +51,7 @@ Offsets = dict[TopicPartition, int]
 
 
 class SourceTopic(NamedTuple):
-    """A topic of the source."""
+    """The identity and the partition count of a topic in the Kafka cluster that is imported."""
 
     identity: str
     """An id that changes when the topic is recreated. Before Kafka 2.8 it identifies only the
@@ -61,7 +61,7 @@ class SourceTopic(NamedTuple):
 
 
 class SourceSettings(NamedTuple):
-    """The settings of a topic of the source, by Kafka's names."""
+    """The configuration of a topic in the Kafka cluster that is imported, with Kafka's names."""
 
     values: dict[str, str]
     """All settings that are in effect."""
@@ -71,7 +71,7 @@ class SourceSettings(NamedTuple):
 
 @dataclass(slots=True)
 class FetchedPartition:
-    """The result of a poll for one partition."""
+    """The messages that one poll of the Kafka consumer returned for a partition, and where it stopped."""
 
     messages: list[Any] = field(default_factory=list)
     end: int = 0
@@ -81,9 +81,9 @@ class FetchedPartition:
 
 
 class KafkaSource:
-    """A client of the Kafka cluster that is imported. Methods raise CommandFailed.
+    """A client of the Kafka cluster that is imported. The methods raise CommandFailed.
 
-    After `connect` has succeeded, the methods wait for a cluster that is down.
+    Once `connect` has succeeded, the methods keep retrying while that cluster is down.
     """
 
     def __init__(self, addresses: str, security: Mapping[str, str]) -> None:
@@ -111,7 +111,7 @@ class KafkaSource:
         self._consumer.close()
 
     def stall_reason(self) -> str | None:
-        """Return a message about the oldest call that has waited for more than a second, or None."""
+        """Return a message that names the oldest call to Kafka pending for over a second, or None."""
         if self._pending_calls and time.monotonic() - self._pending_calls[0][0] > 1:
             return f"Kafka at {self.addresses} has not returned {self._pending_calls[0][1]}"
         return None
@@ -133,7 +133,7 @@ class KafkaSource:
         self.cluster_id = future.result().cluster_id
 
     async def topic(self, name: str) -> SourceTopic:
-        """Return the topic's current identity and number of partitions."""
+        """Return a Kafka topic's partition count, and an id that changes if the topic is recreated."""
         topics = kafka.TopicCollection([name])
         (response,) = await self._call_admin(f"topic {name!r}", self._admin.describe_topics, topics)
         # Older streamlog nodes showed their id in hexadecimal, and checkpoints hold that form.
@@ -215,8 +215,9 @@ class KafkaSource:
         return not read.isdisjoint(topics) if read else bool(response.members)
 
     def assign(self, offsets: Offsets, *, again: bool = False) -> None:
-        """Also read these partitions. With `again`, they are assigned already and restart at the
-        offsets.
+        """Add partitions to the consumer's assignment, to be read from the given offsets.
+
+        With `again`, the partitions are already assigned, and reading restarts at the offsets.
         """
         wanted = [kafka.TopicPartition(*pair, offset) for pair, offset in offsets.items()]
         if again:

@@ -24,7 +24,7 @@ from streamlog.tools.kafka_import.source import PAUSE_S, KafkaSource, SourceTopi
 
 @dataclass(frozen=True, slots=True)
 class TopicImportPlan:
-    """The plan for importing one topic."""
+    """The plan for importing one Kafka topic: its settings, and how much is left to copy."""
 
     name: str
     source_topic: SourceTopic
@@ -36,12 +36,12 @@ class TopicImportPlan:
 
 
 def partitions_of(topic: str, partitions: int) -> list[TopicPartition]:
-    """Return all partitions of a topic."""
+    """Return a `TopicPartition` for each partition of a topic with this many partitions."""
     return [TopicPartition(topic, number) for number in range(partitions)]
 
 
 def start_over_error(topic: str, why: str) -> CommandFailed:
-    """Return the error for an import that cannot continue, with the command that resets it."""
+    """Return the error for a topic whose import cannot continue, with the command to start over."""
     both = f"{topic} {checkpoint_topic(topic)}"
     return CommandFailed(f"{why}; to import it again: streamlog topic delete {both}")
 
@@ -53,8 +53,9 @@ async def plan_topic(
     overrides: Mapping[str, str],
     replication_factor: int,
 ) -> TopicImportPlan:
-    """Check everything that can be known before a change is made. Raises CommandFailed and
-    ClientError.
+    """Check that a Kafka topic can be imported or resumed, and return its plan. Nothing is changed.
+
+    Raises CommandFailed and ClientError.
     """
     origin = await source.topic(name)
     copy = await _describe_if_exists(destination, name)
@@ -101,7 +102,10 @@ async def plan_topic(
 async def ensure_topics(
     destination: ImportDestination, plan: TopicImportPlan, partitions: int
 ) -> int:
-    """Create or update the destination topic and its checkpoint topic. Return the former's id."""
+    """Create or update the destination topic and its checkpoint topic.
+
+    Return the id of the destination topic.
+    """
     wanted = {
         plan.name: plan.settings.during_copy,
         checkpoint_topic(plan.name): checkpoints.CHECKPOINT_TOPIC_SETTINGS,

@@ -37,7 +37,7 @@ from streamlog.tools.log_inspection.overlay_disk import OverlayDisk
 
 @dataclass(frozen=True, slots=True)
 class FileToDump:
-    """A segment file to dump, with the bounds below which its records are hidden from readers."""
+    """A segment file to dump, with the lower bounds that exclude its deleted or superseded records."""
 
     path: Path
     start_offset: int = 0
@@ -48,8 +48,9 @@ class FileToDump:
 def files_to_dump(paths: Sequence[Path], *, everything: bool) -> Iterator[FileToDump]:
     """Yield the given files, and the segment files below the given directories.
 
-    Unless `everything` is set, a directory yields what readers get of each cleaned log. Raises
-    CommandFailed if a path is missing, a directory has no segments, or a history is unusable.
+    Unless `everything` is set, the stale files and records of a compacted or otherwise cleaned log are
+    left out, so that the dump shows what consumers would get. Raises CommandFailed if a path is
+    missing, a directory has no segments, or the manifest of a log's cleaned records is unusable.
     """
     found = [(path, _segment_files(path)) for path in paths]
     logs = _LogLookup()
@@ -85,13 +86,19 @@ def _segment_files(path: Path) -> list[Path]:
 
 
 class _LogLookup:
-    """Looks up logs, and recovers each data directory only once."""
+    """Finds which segment files of a log are current, by simulating the recovery of the log's node.
+
+    The result of the recovery is cached for each data directory.
+    """
 
     def __init__(self) -> None:
         self._recovered: dict[Path, dict[int, RecoveredGroup]] = {}
 
     def current_files(self, directory: Path, segments: Sequence[Path]) -> list[FileToDump]:
-        """Return the files of a log's history, followed by `segments`, which are in `directory`."""
+        """Return the files that hold a log's readable records: the cleaned ones, and then `segments`.
+
+        `segments` are the files in the log's `directory`.
+        """
         root = directory.parent.parent.parent
         group = self._recovered_group_of(directory)
         known = expected_history(group) if group else None
@@ -122,14 +129,17 @@ class _LogLookup:
 
 
 async def _recover_groups(root: Path) -> dict[int, RecoveredGroup]:
-    """Return the node's Raft groups by id, or none if the node could not start on these files."""
+    """Simulate a node's recovery, and return its Raft groups by id, or {} if it would not start."""
     node = await check_node_identity(OverlayDisk(root, _ignore_progress), FileFindings())
     recovered, _ = await recover_in_memory(root, node, _ignore_progress) if node else (None, "")
     return {group.replay.group_id: group for group in recovered.groups} if recovered else {}
 
 
 def _load_manifest(history: Path, known: ExpectedHistory | None) -> HistoryManifest:
-    """Return the manifest, or an empty one if the Raft log has all records. Raises CommandFailed."""
+    """Read the manifest that lists a log's cleaned files. Raises CommandFailed if it is unusable.
+
+    Return an empty manifest if none is needed, because the Raft log still has all records.
+    """
     manifest = None
     problem = ""
     if history.is_dir():
@@ -145,4 +155,4 @@ def _load_manifest(history: Path, known: ExpectedHistory | None) -> HistoryManif
 
 
 def _ignore_progress(_: int) -> None:
-    """Do nothing. This is the `on_read` callback where no progress is shown."""
+    """Do nothing. Pass this as an `on_read` callback when no progress is displayed."""

@@ -78,7 +78,7 @@ def is_data_directory(path: Path) -> bool:
 
 @contextmanager
 def lock_data_directory(root: Path) -> Iterator[None]:
-    """Hold the directory's lock. Raises CommandFailed when a node has it."""
+    """Lock a data directory during the block. Raises CommandFailed if a running node has locked it."""
     try:
         lock = DirectoryLock(root, shared=True)
     except FileNotFoundError:
@@ -97,7 +97,7 @@ def lock_data_directory(root: Path) -> Iterator[None]:
 
 
 class DataDirectoryCheck:
-    """Checks the data directory of one node."""
+    """Checks all files in a stopped node's data directory for damage, without changing them."""
 
     def __init__(
         self, root: Path, on_read: Callable[[int], None], on_progress: Callable[[str], None]
@@ -112,7 +112,7 @@ class DataDirectoryCheck:
         self._findings = FileFindings()
 
     async def check(self) -> FileFindings:
-        """Return all findings. Raises CommandFailed if the user may not read the files."""
+        """Check all files, and return the findings. Raises CommandFailed if permissions are missing."""
         findings = self._findings
         self._on_progress("the node's files")
         node = await check_node_identity(self._disk, findings)
@@ -135,7 +135,7 @@ class DataDirectoryCheck:
         return findings
 
     async def _check_root(self) -> bool:
-        """Check the names in the directory, and return whether the last stop was unclean."""
+        """Report unexpected top-level files, and return whether the node had crashed."""
         names = await self._disk.list_directory("")
         for name in names:
             if name == identity.RUNNING_PATH:
@@ -269,7 +269,10 @@ class RecoveryOutcome(NamedTuple):
 async def recover_in_memory(
     root: Path, node: DataDirectoryIdentity, on_read: Callable[[int], None]
 ) -> RecoveryOutcome:
-    """Return what the node will recover at its next start, or the reason why it will not start."""
+    """Simulate the crash recovery of a node's next start, without changing its files.
+
+    Return the recovered state, or the reason why the node would not start.
+    """
     disk = OverlayDisk(root, on_read)
     resources = SegmentResources.create(disk, RealClock())
     codec = BatchEntryCodec()
@@ -287,7 +290,10 @@ async def recover_in_memory(
 
 
 def expected_history(group: RecoveredGroup) -> ExpectedHistory | None:
-    """Return the state of the Raft log that the history must match, or None if the log is unreadable."""
+    """Return the recovered bounds of a Raft log, against which its cleaned files are checked.
+
+    Return None if the log is unreadable.
+    """
     if (segments := group.segments) is None:
         return None
     order = segments.state.orders[-1] if segments.state.orders else NO_ORDER
@@ -295,7 +301,7 @@ def expected_history(group: RecoveredGroup) -> ExpectedHistory | None:
 
 
 def expected_log(replay: GroupReplay, cluster_id: int, advice: str) -> ExpectedLog:
-    """Return the range and identity that a log's files must have, according to recovery."""
+    """Return the identity and the range that a log's segment files must have, given its recovery."""
     creation = replay.creation
     durable = replay.durable_end
     end = replay.trusted_end

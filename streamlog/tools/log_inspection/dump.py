@@ -25,10 +25,10 @@ from streamlog.v1 import batch_pb2
 
 
 def dump_file(file: FileToDump, *, records: bool) -> Iterator[str | dict[str, Any]]:
-    """Yield a description of a segment file, and then each batch in its JSON form.
+    """Yield a heading for a segment file, and then a JSON-ready dict for each of its batches.
 
-    Records below the file's bounds are left out, but control batches are not. Raises CommandFailed
-    at the first damage.
+    Records below the lower bounds in `file` are left out, but control batches are not. Raises
+    CommandFailed at the first damage.
     """
     path = file.path
     try:
@@ -81,7 +81,10 @@ def dump_file(file: FileToDump, *, records: bool) -> Iterator[str | dict[str, An
 
 
 def _cleaning_order_json(order: CleaningOrder, slot_bits: int) -> dict[str, Any]:
-    """Return a cleaning order in its JSON form, in offsets. Erased keys are only counted."""
+    """Describe a leader's instruction to compact or trim its log, as a dict for JSON output.
+
+    Log positions are converted to offsets. Erased keys are only counted.
+    """
     return {
         "start": order.start,
         "rewrite_below": order.rewrite_below >> slot_bits,
@@ -95,7 +98,10 @@ def _cleaning_order_json(order: CleaningOrder, slot_bits: int) -> dict[str, Any]
 
 
 def _transaction_event(payload: bytes) -> dict[str, Any] | None:
-    """Return a begin entry or a marker in its JSON form, or None for another control entry."""
+    """Describe a control entry that begins, commits or aborts a transaction, as a dict for JSON.
+
+    Return None for any other control entry.
+    """
     record = batch_pb2.ControlRecord.FromString(payload)
     if record.type == batch_pb2.CONTROL_TYPE_TRANSACTION_BEGIN:
         begin = batch_pb2.TransactionBegin.FromString(record.body)

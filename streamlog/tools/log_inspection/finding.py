@@ -36,7 +36,10 @@ NEWER_VERSION_ADVICE: Final = "use the version of the software that wrote it"
 
 
 class FileVerdict(StrEnum):
-    """The result of checking a file. The report uses this order, so the worst are near its summary."""
+    """The status of a checked file, from ok to damaged.
+
+    The report sorts its findings in this order, so that the worst are next to its closing summary.
+    """
 
     OK = "ok"
     NORMAL = "normal after a crash"
@@ -64,15 +67,18 @@ class FileFindings(list[FileFinding]):
     """The findings about a data directory, or about some of its files."""
 
     def note(self, file: str, what: str, verdict: FileVerdict = FileVerdict.OK) -> None:
-        """Add a finding that needs no action."""
+        """Add a finding about a file that is intact, or whose problem needs no action by the operator."""
         self.append(FileFinding(file, what, verdict))
 
     def add_damage(self, file: str, what: str, advice: str) -> None:
-        """Add a finding of damage. If `what` begins with the path, that is removed."""
+        """Add a finding that a file is damaged, with the description `what` and advice for the operator.
+
+        If `what` begins with the file's path, that prefix is removed.
+        """
         self.append(FileFinding(file, what.removeprefix(f"{file}: "), FileVerdict.DAMAGED, advice))
 
     def add_node_damage(self, file: str, what: str) -> None:
-        """Add a finding of damage to a file that only this node has."""
+        """Add a finding of damage to a file that no other node has, such as the identity file."""
         self.add_damage(
             file,
             what,
@@ -84,9 +90,9 @@ class FileFindings(list[FileFinding]):
 
 
 def file_error_text(error: Exception) -> str:
-    """Return the text of an error about a file's content.
+    """Return the text for a finding about a file that could not be read or parsed.
 
-    Raises CommandFailed if the cause is a missing permission or a lack of file descriptors instead.
+    Raises CommandFailed if the file is not at fault, because permissions or file descriptors are lacking.
     """
     match error:
         case OSError(errno=errno.EACCES | errno.EPERM | errno.EMFILE):

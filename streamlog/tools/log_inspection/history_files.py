@@ -40,7 +40,10 @@ from streamlog.tools.log_inspection.overlay_disk import OverlayDisk
 
 @dataclass(frozen=True, slots=True)
 class ExpectedHistory:
-    """The state of the Raft log that continues a history, as the node's recovery found it."""
+    """The recovered bounds of a Raft log, against which the log's history is checked.
+
+    A history holds the cleaned records that precede the Raft log.
+    """
 
     creation: GroupCreation
     order: CleaningOrder
@@ -49,9 +52,9 @@ class ExpectedHistory:
     log_end: Position
 
     def describe_gap(self, manifest: HistoryManifest | None) -> str:
-        """Describe the retained offsets that are in neither the history nor the log, or return "".
+        """Describe the offsets that are missing between the cleaned files and the Raft log, or return "".
 
-        This is the rule of `StoredRecords.check_no_gap`.
+        A node applies the same rule in `StoredRecords.check_no_gap`.
         """
         offset_at = self.creation.offset_at
         start = max(self.order.needed_on_disk_from, offset_at(manifest.end) if manifest else 0)
@@ -62,7 +65,7 @@ class ExpectedHistory:
 
 
 def listed_path(info: HistoryFileInfo) -> str:
-    """Return the path of a listed segment file, relative to the history's directory."""
+    """Return the path of a cleaned segment file, relative to the directory of its manifest."""
     return f"{directory_name(info.serial)}/{file_name(info.base, SEGMENT_SUFFIX)}"
 
 
@@ -72,7 +75,10 @@ async def read_manifest(
     identity: SegmentIdentity | None,
     known: ExpectedHistory | None,
 ) -> HistoryManifest | None:
-    """Return the manifest, or None if there is none. Raises DamagedFile and OSError."""
+    """Read the manifest that lists a replica's cleaned files, or return None if there is none.
+
+    Raises DamagedFile and OSError.
+    """
     path = f"{directory}/{MANIFEST}"
     if (content := await read_log_file(disk, path, MANIFEST_MAGIC, identity)) is None:
         return None
@@ -86,7 +92,10 @@ async def read_manifest(
 
 
 class HistoryCheck:
-    """Checks the directory of one history, which need not exist."""
+    """Checks a replica's history, which is the directory of its cleaned records, for damage.
+
+    The directory need not exist.
+    """
 
     def __init__(
         self,
@@ -109,7 +118,7 @@ class HistoryCheck:
         self._findings = FileFindings()
 
     async def check(self) -> FileFindings:
-        """Return a finding for each file that exists or is missing."""
+        """Check the manifest and the cleaned files, and return a finding for each, even a missing one."""
         manifest, is_needed = await self._check_manifest()
         if (known := self._expected) and known.order.tier_end > known.order.start:
             what = (
@@ -136,7 +145,10 @@ class HistoryCheck:
         return self._findings
 
     async def _check_manifest(self) -> tuple[HistoryManifest | None, bool]:
-        """Return the manifest if it is usable, and whether the files may be needed without it."""
+        """Check the manifest, and return it, or None if it is missing or damaged.
+
+        The second result says whether the cleaned files may hold records that the Raft log no longer has.
+        """
         path = f"{self._directory}/{MANIFEST}"
         known = self._expected
         findings = self._findings

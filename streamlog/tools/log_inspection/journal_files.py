@@ -35,7 +35,7 @@ _LSN_BYTES: Final = slice(16, 24)
 
 
 class JournalCheck:
-    """Checks the journal of one node."""
+    """Checks the files of a stopped node's journal, which is its write-ahead log, for damage."""
 
     def __init__(
         self,
@@ -59,9 +59,7 @@ class JournalCheck:
         """The number of frames in each file, and the LSN of its last frame."""
 
     async def check(self, *, running: bool) -> None:
-        """Check every file, and report missing ones. `running` means that the last stop was
-        unclean.
-        """
+        """Check every journal file, and report missing ones. `running` means the node had crashed."""
         sequences = await journal_file.list_sequences(self._disk)
         for name in await self._disk.list_directory(journal_file.DIRECTORY):
             if journal_file.sequence_of(name) is None:
@@ -115,7 +113,7 @@ class JournalCheck:
             return None
 
     def _report_gaps(self, scan: JournalScan) -> None:
-        """Report frames that were durable and cannot be read."""
+        """Report the ranges of journal frames that had been fsynced, but can no longer be read."""
         recovered = self._recovered
         gaps = [*scan.gaps, *(recovered.gaps if recovered is not None else ())]
         for gap in {gap.first_lsn: gap for gap in gaps}.values():
@@ -138,8 +136,9 @@ class JournalCheck:
     async def _report_file(
         self, sequence: int, header: FileHeader | None, first: int, end_sequence: int
     ) -> None:
-        """Report on one file. Recovery begins with the file `first`, and `end_sequence` has the
-        last flush.
+        """Add the finding for the journal file with this sequence number.
+
+        Recovery begins with file number `first`, and the last flush is in file number `end_sequence`.
         """
         path = journal_file.path_of(sequence)
         findings = self._findings

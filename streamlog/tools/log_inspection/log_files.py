@@ -65,7 +65,7 @@ _STATE_ADVICE: Final = "move the file away: the node recreates it from the segme
 
 @dataclass(frozen=True, slots=True)
 class ExpectedLog:
-    """The identity and range that a log's files must have, according to the checkpoint and journal."""
+    """The identity and range that a log's segment files must have, according to the node's recovery."""
 
     identity: SegmentIdentity | None
     """The identity that all segments must have. With None, the first segment's identity is used."""
@@ -85,7 +85,7 @@ class ExpectedLog:
 
 
 class LogCheck:
-    """Checks the directory of one log."""
+    """Checks the segments, indexes and state files in one log's directory for damage."""
 
     def __init__(
         self,
@@ -119,7 +119,7 @@ class LogCheck:
         """The state that results from the batches so far, or None if that is unknown."""
 
     async def check(self) -> FileFindings:
-        """Return a finding for each file that exists or is missing."""
+        """Check the log's files, and return a finding for each, including those that are missing."""
         for name in await self._disk.list_directory(self._directory):
             parsed = parse_file_name(name)
             if parsed is not None:
@@ -152,7 +152,10 @@ class LogCheck:
     # Segments.
 
     def _needed_segments(self) -> list[int]:
-        """Return the bases of the segments that the node trusts, and report the others."""
+        """Return the base positions of the segments that the node would load at its next start.
+
+        Segments beyond the recovered end of the log are reported as harmless leftovers.
+        """
         known = self._expected
         bases = self._bases[SEGMENT_SUFFIX]
         if known is None:
@@ -339,12 +342,15 @@ class LogCheck:
                 self._state_file_matches[end] = True
 
     async def _load_state(self, end: int) -> LogState | None:
-        """Return the state at `end`, or report its damage and return None."""
+        """Read the `.state` file for log position `end`, or report its damage and return None."""
         name = file_name(end, STATE_SUFFIX)
         return await self._read_or_report(name, self._read_state(name, end))
 
     async def _read_state(self, name: str, end: int) -> LogState | None:
-        """Read a state file. Raises DamagedFile and OSError."""
+        """Read a `.state` file, which saves the log's producers and terms up to position `end`.
+
+        Raises DamagedFile and OSError.
+        """
         path = self._log_path(name)
         content = await read_log_file(self._disk, path, STATE_MAGIC, self._identity)
         if content is None:
@@ -362,8 +368,9 @@ class LogCheck:
             computed.apply(batch.header, batch.frame)
 
     async def _compare_state(self, end: int) -> None:
-        """Compare the saved state at `end` with the computed one, and continue from it if they
-        match.
+        """Check that the `.state` file at position `end` agrees with the batches read so far.
+
+        If it does, the following batches are applied to the file's state.
         """
         computed = self._computed_state
         saved = await self._load_state(end) if end in self._state_file_matches else None
@@ -404,7 +411,7 @@ class LogCheck:
     async def _read_or_report(
         self, name: str, reading: Coroutine[Any, Any, Result]
     ) -> Result | None:
-        """Return the result of `reading`, or report the file's damage and return None."""
+        """Await `reading`, which reads the file `name`. If that fails, add a finding and return None."""
         try:
             return await reading
         except UnknownVersion as error:
@@ -423,9 +430,10 @@ class LogCheck:
 
 
 class RebuiltIndex(SegmentIndex):
-    """An index that is computed from a segment's batches, with the same ranges as the saved index.
+    """A segment index that is recomputed from the batches, for comparison with the index on disk.
 
-    The length of a range is a topic setting, which may have changed since the index was saved.
+    Its entries begin at the same offsets as those on disk. The index interval is a topic setting, which
+    may have changed since the index was written.
     """
 
     __slots__ = ("_range_starts",)
@@ -437,7 +445,7 @@ class RebuiltIndex(SegmentIndex):
         self._range_starts = frozenset(saved.offsets)
 
     def add(self, batch: ValidatedBatch) -> None:
-        """Add the next batch."""
+        """Add the segment's next batch to the index."""
         header = batch.header
         base, _ = header.raft_positions()
         if base in self._range_starts and batch.position != self.positions[-1]:

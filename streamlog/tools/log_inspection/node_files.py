@@ -26,7 +26,7 @@ from streamlog.tools.log_inspection.overlay_disk import OverlayDisk
 async def check_node_identity(
     disk: OverlayDisk, findings: FileFindings
 ) -> DataDirectoryIdentity | None:
-    """Return the node's identity, or None if it is missing or damaged."""
+    """Check the node's identity file, and return its content, or None if it is missing or damaged."""
     try:
         found = await load_identity(disk)
     except (IdentityRefused, OSError) as error:
@@ -42,7 +42,10 @@ async def check_node_identity(
 async def check_local_state(
     disk: OverlayDisk, node: DataDirectoryIdentity | None, findings: FileFindings
 ) -> LocalState | None:
-    """Return the local state, which says what the node must hold, or None if it is unusable."""
+    """Check the file that records the node's cluster and which replicas the node has created.
+
+    Return its content, or None if it is unusable.
+    """
     path = local_state.PATH
     file = LocalStateFile(disk)
     try:
@@ -78,7 +81,10 @@ async def check_checkpoints(
     node: DataDirectoryIdentity | None,
     findings: FileFindings,
 ) -> list[storage_pb2.Checkpoint]:
-    """Return the valid checkpoints, newest first. The node starts from the first of them."""
+    """Check the node's checkpoint files, and return the valid ones, newest first.
+
+    The node's recovery starts from the newest valid checkpoint.
+    """
     directory_id = node.directory_id if node is not None else None
     sound: list[storage_pb2.Checkpoint] = []
     damaged: list[tuple[str, str]] = []

@@ -20,8 +20,9 @@ FREE_BYTES: Final = 1 << 50
 
 
 class OverlayFile:
-    """A `replication.ports.DiskFile` whose first bytes come from a real file, and whose rest is in
-    memory.
+    """A `replication.ports.DiskFile` that reads a real file, but keeps all changes in memory.
+
+    Everything from the first changed byte on is held in memory.
     """
 
     def __init__(self, path: str, origin: Path, size: int, on_read: Callable[[int], None]) -> None:
@@ -75,9 +76,9 @@ class OverlayFile:
 
 
 class OverlayDisk:
-    """A `replication.ports.Disk` that supports only what recovery needs.
+    """A `replication.ports.Disk` that reads a real directory, but keeps all changes in memory.
 
-    It refuses to lock, to remove trees and to rename directories.
+    It supports only what recovery needs. It refuses to lock, to remove trees and to rename directories.
     """
 
     def __init__(self, root: Path, on_read: Callable[[int], None] = lambda _: None) -> None:

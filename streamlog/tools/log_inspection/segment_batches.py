@@ -45,12 +45,12 @@ class DamagedSegment(Exception):
 
 
 class TornSegment(DamagedSegment):
-    """A segment file ends within a frame, as the newest file of a log may after a crash."""
+    """A segment file ends in the middle of a batch, as a log's newest file may after a crash."""
 
 
 @dataclass(frozen=True, slots=True)
 class ValidatedBatch:
-    """A validated frame of a segment, with its byte position in the file."""
+    """A batch from a segment file that passed validation, with its byte position in the file."""
 
     position: int
     header: BatchHeader
@@ -63,12 +63,18 @@ class ValidatedBatch:
 
 
 def position_text(position: int, slot_bits: int | None) -> str:
-    """Name a position of the Raft log by its offset, if the log's `slot_bits` are known."""
+    """Format a Raft log position as "offset N", or as "log position N" if `slot_bits` is None.
+
+    `slot_bits` is the number of low bits of a position that are not part of the offset.
+    """
     return f"log position {position}" if slot_bits is None else f"offset {position >> slot_bits}"
 
 
 def _slot_bits(first_frame: bytes, info: SegmentInfo) -> int | None:
-    """Return the slot bits in the header of a segment's first frame, if that header fits the file."""
+    """Return how many low bits of the log's positions count control entries, from its first batch.
+
+    Return None if the segment's first batch is corrupt, or belongs to another file.
+    """
     try:
         header = read_header(first_frame)
         check_frame_belongs(header, info.identity, info.base_offset, 0)
@@ -78,7 +84,10 @@ def _slot_bits(first_frame: bytes, info: SegmentInfo) -> int | None:
 
 
 class SegmentBatchReader:
-    """Reads one segment file. `end` and `position` advance with each batch that is yielded."""
+    """Reads and validates the batches of one segment file in order.
+
+    The log position `end` and the byte `position` advance with each batch that is yielded.
+    """
 
     def __init__(
         self,
@@ -86,7 +95,10 @@ class SegmentBatchReader:
         on_read: Callable[[int], None] = lambda _: None,
         slot_bits: int | None = None,
     ) -> None:
-        """Read the file's header. Pass `slot_bits` if known. Raises DamagedSegment and OSError."""
+        """Read the segment file's header. Raises DamagedSegment and OSError.
+
+        Without `slot_bits`, the layout of the log's positions is taken from the first batch.
+        """
         self._path = path
         self._on_read = on_read
         self.size = path.stat().st_size
@@ -109,7 +121,7 @@ class SegmentBatchReader:
 
     @property
     def range_text(self) -> str:
-        """The range of the batches so far, in words."""
+        """The offsets of the batches read so far, as in "from offset 0 up to 10"."""
         start = position_text(self.info.base_offset, self.slot_bits)
         return f"from {start} up to {self.end >> (self.slot_bits or 0)}"
 
@@ -148,8 +160,9 @@ class SegmentBatchReader:
     def _read_at_least(
         self, file: BinaryIO, chunk: bytes, at: int, length: int
     ) -> tuple[bytes, int]:
-        """Return a chunk and an index with at least `length` bytes after it, unless the file ends
-        first.
+        """Refill the buffer `chunk` if it has fewer than `length` bytes after the index `at`.
+
+        Return the buffer and the new index. At the end of the file, the buffer may still be too short.
         """
         if len(chunk) - at >= length:
             return chunk, at
@@ -175,7 +188,7 @@ class SegmentBatchReader:
         return batch
 
     def _check_footer(self, rest: bytes) -> None:
-        """Check the footer, which is optional because earlier versions did not write it."""
+        """Verify the checksum of the segment's footer. Files of earlier versions have no footer."""
         try:
             footer = batch_pb2.BatchSet.FromString(rest).footer
         except DecodeError as error:

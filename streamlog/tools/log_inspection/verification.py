@@ -29,7 +29,10 @@ STATUS_EVERY_S: Final = 1.0
 
 
 class LogVerification:
-    """Collects the findings for several paths, and passes its progress to `show`."""
+    """One run of `streamlog log verify`, which checks paths for damage and collects the findings.
+
+    The callback `show` receives a progress line.
+    """
 
     def __init__(self, show: Callable[[str], None]) -> None:
         self.findings = FileFindings()
@@ -39,10 +42,9 @@ class LogVerification:
         self._shown_at_s = 0.0
 
     def check(self, path: Path) -> None:
-        """Check a data directory, a directory of those, a directory of segments, or one segment
-        file.
+        """Check a node's data directory, a folder of those, a folder of segments, or one segment file.
 
-        Raises CommandFailed if the path is none of these, or if a node runs on it.
+        Raises CommandFailed if the path is none of these, or if a running node uses it.
         """
         if not path.exists():
             raise CommandFailed(f"{path}: No such file or directory", EXIT_USAGE)
@@ -115,7 +117,10 @@ class LogVerification:
 
 
 def _directory_of(segment: Path, below: Path) -> Path:
-    """Return the directory of a segment's log, or that of its whole history if `below` holds it."""
+    """Return the directory to check for a segment file that was found under `below`.
+
+    That is the file's own directory or, for a file of cleaned records, the directory with their manifest.
+    """
     history = segment.parent.parent
     is_history = segment.parent != below and history.resolve().suffix == HISTORY_SUFFIX
     return history if is_history else segment.parent

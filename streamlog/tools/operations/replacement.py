@@ -36,7 +36,10 @@ WaitForTracker = Callable[[VoterTracker | DrainTracker, str], Awaitable[None]]
 
 
 async def plan_replacement(admin: Admin, old: int, new: int) -> list[str]:
-    """Describe the steps that remain to be done. Raises ClientError or CommandFailed."""
+    """Describe the remaining steps for replacing node `old` with `new`, without running them.
+
+    Raises ClientError or CommandFailed.
+    """
     cluster = await admin.describe_cluster()
     if find_node(cluster, old) is None:
         await admin.remove_node(old, validate_only=True)
@@ -62,7 +65,10 @@ async def plan_replacement(admin: Admin, old: int, new: int) -> list[str]:
 async def run_replacement(
     admin: Admin, old: int, new: int, wait: WaitForTracker, note: NoteCallback
 ) -> AsyncIterator[str]:
-    """Run the remaining steps and yield a line for each. Raises ClientError or CommandFailed."""
+    """Replace node `old` with `new`, and yield a line of text for each completed step.
+
+    Steps that an earlier run completed are skipped. Raises ClientError or CommandFailed.
+    """
     cluster = await admin.describe_cluster()
     if find_node(cluster, old) is None:
         yield f"node {old} is removed already"

@@ -45,9 +45,10 @@ async def find_stop_risks(admin: Admin, nodes: NodeSelection) -> list[str]:
 
 
 async def maintenance_refusal(admin: Admin, nodes: NodeSelection) -> str | None:
-    """Return why the metadata leader objects to stopping the nodes now, or None.
+    """Ask the metadata leader whether stopping the nodes now would put a majority at risk.
 
-    This also works for a node that is already in maintenance. Raises ClientError for other errors.
+    Return its explanation, or None if it has no objection. This also works for a node that is already
+    in maintenance. Raises ClientError for other errors.
     """
     from streamlog.client import ClientError
 
@@ -66,10 +67,10 @@ def _partition_risk(
     stopping: set[int],
     live: set[int],
 ) -> str:
-    """Return why stopping the nodes would endanger the partition, or "".
+    """Return why a partition is not ready for the nodes to stop, or "" if there is nothing to report.
 
-    The result is also empty if too few nodes are alive, which the metadata leader has already
-    reported.
+    It is not ready if it is moving, or if too few other replicas have caught up. A lack of live nodes
+    is not reported here, because `maintenance_refusal` reports that.
     """
     members = partition.replica_node_ids
     if stopping.isdisjoint((*members, *partition.leaving_node_ids)):

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class NodeSelection:
-    """One node, or all nodes of one host."""
+    """The nodes that an operator named on the command line: one node, or all nodes of one host."""
 
     node_ids: tuple[int, ...]
     host: str = ""
@@ -24,7 +24,7 @@ class NodeSelection:
 
     @property
     def first(self) -> int:
-        """The node that stands for the selection in requests."""
+        """The id of the first selected node. Admin requests name a whole host by this node."""
         return self.node_ids[0]
 
     @property

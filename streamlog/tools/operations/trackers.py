@@ -82,7 +82,7 @@ class DrainTracker:
     """Tracks a draining node, or its whole host, until it holds no replicas."""
 
     def __init__(self, admin: Admin, node_id: int, *siblings: int) -> None:
-        """To track a whole host, give its other nodes as `siblings`."""
+        """Track the drain of one node or, with the host's other nodes as `siblings`, of a whole host."""
         self._admin = admin
         self._node_id = node_id
         self._siblings = siblings
@@ -189,7 +189,7 @@ def move_progress_text(move: PartitionMove) -> str:
 
 
 def _moves_in_progress_text(moves: Sequence[PartitionMove]) -> str:
-    """Return the end of a progress line. Moves that are copying data come first."""
+    """Return a suffix for a progress line that names a few moving partitions, copying ones first."""
     copying = sorted(moves, key=lambda move: not move.copies)[:PARTITIONS_SHOWN_MAX]
     named = [f"{move.topic}/{move.partition} ({move_progress_text(move)})" for move in copying]
     return f"; under way: {', '.join(named)}" if named else ""

@@ -37,9 +37,9 @@ RecordContent = tuple[bytes | None, bytes | None, Headers]
 
 
 class OutboxBatch(NamedTuple):
-    """The identity of a batch of outbox rows. It is stored as JSON in their column `batch`.
+    """The identity of a record batch made from outbox rows, which each row's column `batch` stores.
 
-    Invariant: the batch is not in the log before the offset `start`.
+    It is stored as JSON. Invariant: if the batch is in the log, it is at or after the offset `start`.
     """
 
     cluster_id: str
@@ -64,7 +64,7 @@ def content_of(row: OutboxRow) -> RecordContent:
 
 
 def encode_row(row: OutboxRow, index: int, token: str = "00" * TOKEN_BYTES) -> bytes:
-    """Encode a row as the record with this index in a batch. Raises ValueError."""
+    """Encode an outbox row as a record, to be placed at `index` in its batch. Raises ValueError."""
     if row.headers is None:
         raise ValueError("its headers are not a JSON object")
     headers = [*row.headers, [OUTBOX_ID_HEADER, f"{token}:{row.id}"]]
@@ -82,7 +82,10 @@ async def _produce(stream: TransportStream, entry: pb.ProduceEntry) -> pb.Produc
 
 
 class OutboxProducer:
-    """Creates, sends and finds batches in the cluster. Methods raise ClientError and TimeoutError."""
+    """Sends batches of outbox rows to the cluster, and looks up whether an earlier attempt was stored.
+
+    The methods raise ClientError and TimeoutError.
+    """
 
     def __init__(self, client: Client) -> None:
         self._client = client
@@ -109,7 +112,7 @@ class OutboxProducer:
         return await self._metadata.topic(name)
 
     async def new(self, topic: CachedTopic, partition: int) -> OutboxBatch:
-        """Return a new batch. It has its own producer epoch, which fences the earlier batches."""
+        """Return the identity for a new batch, with a new producer epoch that fences earlier batches."""
         if self._epoch == EPOCH_MAX:
             await self.init_producer()
         self._epoch += 1
@@ -124,9 +127,10 @@ class OutboxProducer:
         ].offset
 
     async def stored(self, batch: OutboxBatch) -> Counter[RecordContent]:
-        """Return the batch's records from the log, or none if it is not there.
+        """Search the partition for the batch, and return its stored records, counted by content.
 
-        The log itself is searched, because a partition forgets a producer after many others.
+        The result is empty if the batch was not stored. The producer's sequence numbers cannot show
+        that, because a partition forgets a producer after many others have written.
         """
         reading = self._client.read(batch.topic, partitions=[batch.partition], start=batch.start)
         prefix = f"{batch.token}:".encode()

@@ -46,7 +46,7 @@ ROW_LOCKED_TEXT: Final = "another transaction has locked it; trying again"
 
 @dataclass(slots=True, eq=False)
 class _BatchTransfer:
-    """The state of one batch of rows during a round."""
+    """A batch of outbox rows on its way to a partition, with what is known to be stored already."""
 
     batch: OutboxBatch
     rows: list[OutboxRow]
@@ -73,7 +73,10 @@ class OutboxReader:
         self._has_moved_rows = False
 
     async def run(self) -> None:
-        """Read a table whose lock is held. Raises psycopg.Error, TableChanged, CommandFailed."""
+        """Keep moving rows to their topics. The session must hold the table's advisory lock.
+
+        Raises psycopg.Error, TableChanged and CommandFailed.
+        """
         await map_concurrently((self._send_heartbeats, self._run_rounds), lambda work: work())
 
     async def _send_heartbeats(self) -> None:
@@ -93,7 +96,10 @@ class OutboxReader:
                 retry_at_s = math.inf
 
     async def _run_round(self) -> bool:
-        """Run one round. Return True if it moved a row or found none."""
+        """Read the next rows, send them in batches, and delete the stored ones from the table.
+
+        Return True if some rows were moved, or if there were none to read.
+        """
         topics = [each for each in self._postponed if isinstance(each, str)]
         ids = [each for each in self._postponed if not isinstance(each, str)]
         by_topic = defaultdict(list)
@@ -129,7 +135,7 @@ class OutboxReader:
     def _rows_that_fit(
         self, topic: CachedTopic, rows: list[OutboxRow], keyless_to: int | None = None
     ) -> dict[int, list[OutboxRow]]:
-        """Return for each partition the first rows that fit in a batch."""
+        """Assign rows to partitions, and return for each partition as many as fit into one batch."""
         chosen: dict[int, list[OutboxRow]] = defaultdict(list)
         used: Counter[int] = Counter()
         room = topic.batch_bytes_max - PREFIX_BYTES
@@ -157,7 +163,7 @@ class OutboxReader:
         return chosen
 
     def _plan_marked_rows(self, topic: CachedTopic, rows: list[OutboxRow]) -> list[_BatchTransfer]:
-        """Plan another attempt for the batches that an earlier round or reader left."""
+        """Plan another attempt for rows whose `batch` column shows an earlier, unfinished attempt."""
         plan = defaultdict(list)
         for row in rows:
             try:
@@ -180,7 +186,10 @@ class OutboxReader:
         return transfers
 
     async def _look_up_in_log(self, transfer: _BatchTransfer) -> bool:
-        """Look for the batch's records in the log. Return False if the cluster did not answer."""
+        """Record the partition's end offset in `transfer`, and any records of its batch already stored.
+
+        Return False if the cluster did not answer.
+        """
         if not transfer.batch.topic:  # Its topic was recreated, or its rows now name another.
             return True
         try:
@@ -193,7 +202,10 @@ class OutboxReader:
         return True
 
     async def _commit_marks(self, transfers: list[_BatchTransfer]) -> list[_BatchTransfer]:
-        """Commit the marks of the batches that are to be sent. Return the moves that can continue."""
+        """Write each batch's identity to the `batch` column of its rows, and commit before sending.
+
+        Return the transfers whose rows could all be locked.
+        """
         if not transfers:
             return []
         ready = []
@@ -214,7 +226,10 @@ class OutboxReader:
         return ready
 
     def _available_rows(self, rows: list[OutboxRow], locked: RowLocks) -> list[OutboxRow]:
-        """Leave out the rows that are locked or were changed, with the later rows of their keys."""
+        """Return the rows that can be sent now, because this transaction has locked them unchanged.
+
+        Once a row is left out, so are the later rows with the same key, which keeps their order.
+        """
         busy = [row for row in rows if row.id in locked.busy]
         if len(busy) > LOCKED_KEYS_MAX or (busy and len(self._postponed) > POSTPONED_MAX // 2):
             self._postpone(busy[0].topic, busy[0], f"of its topic: {ROW_LOCKED_TEXT}")
@@ -263,7 +278,10 @@ class OutboxReader:
                 self._has_moved_rows = True
 
     async def _send(self, transfer: _BatchTransfer) -> list[OutboxRow] | None:
-        """Return the rows whose current content is stored, or None if that is not known."""
+        """Send a batch unless it is already stored, and return the rows that may now be deleted.
+
+        Those are the rows whose current content is in the log. Return None if the outcome is unknown.
+        """
         try:
             if transfer.to_send and not transfer.stored:
                 await self._producer.send(transfer.batch, transfer.to_send)

@@ -33,7 +33,10 @@ _TEMPORARY_ERRORS: Final = re.compile(
 async def read_outbox(
     options: dict[str, Any], name: str, new_client: Callable[[], Client], note: NoteCallback
 ) -> None:
-    """Read the table until the task is cancelled. Raises CommandFailed and ClientError."""
+    """Move rows from the outbox table to their topics until the task is cancelled.
+
+    Raises CommandFailed and ClientError.
+    """
     async with new_client() as client:
         batches = OutboxProducer(client)
         await batches.init_producer()
@@ -41,8 +44,9 @@ async def read_outbox(
 
 
 class _SessionLoop:
-    """Opens one session after another. Once the table was usable, no database error ends the
-    command.
+    """Runs the outbox reader in a PostgreSQL session, and reconnects whenever the session fails.
+
+    Once the table has been usable, no database error ends the command.
     """
 
     def __init__(
@@ -85,7 +89,11 @@ class _SessionLoop:
         await OutboxReader(table, self._producer, self._note).run()
 
     def _handle_error(self, error: psycopg.Error) -> None:
-        """Report an error once while it lasts. Raises CommandFailed if the start was wrong."""
+        """Report a database error to the user, unless it repeats the previous one.
+
+        Raises CommandFailed for a permanent error, such as a wrong password, if no session has worked
+        yet.
+        """
         why = "PostgreSQL: " + " ".join((error.diag.message_primary or str(error)).split())
         if isinstance(error, psycopg.ProgrammingError):
             why += f"; the reader selects, updates and deletes in {self._name} (see --print-sql)"
@@ -96,7 +104,7 @@ class _SessionLoop:
         self._last_problem = why
 
     def _may_be_temporary(self, error: psycopg.Error) -> bool:
-        """Return whether an error at the start is worth waiting out."""
+        """Return whether a database error during the first connection should be retried."""
         if not isinstance(error, psycopg.OperationalError | psycopg.InternalError):
             return False
         if error.sqlstate is not None or _TEMPORARY_ERRORS.search(str(error)):

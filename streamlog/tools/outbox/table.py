@@ -107,7 +107,10 @@ class OutboxRow(NamedTuple):
 
 
 class RowLocks(NamedTuple):
-    """The result of `OutboxTable.lock_rows`. A row that was updated or deleted meanwhile is in neither set."""
+    """Which outbox rows `OutboxTable.lock_rows` could lock, and which another transaction holds.
+
+    A row that was updated or deleted since it was read is in neither set.
+    """
 
     acquired: set[RowId]
     """The rows that this transaction has locked, and that are unchanged."""
@@ -134,7 +137,10 @@ def quote_table_name(name: str) -> str:
 
 
 def connection_options(dsn: str) -> dict[str, Any]:
-    """Return psycopg's options for a DSN. Raises CommandFailed, whose message repeats none of it."""
+    """Return psycopg's connection options for a DSN.
+
+    Raises CommandFailed if the DSN is invalid or has a password. The message never quotes the DSN.
+    """
     try:
         dsn_options = conninfo_to_dict(dsn)
     except (ProgrammingError, UnicodeError):
@@ -161,7 +167,10 @@ def connection_options(dsn: str) -> dict[str, Any]:
 
 
 class OutboxTable:
-    """The outbox table in one database session. `name` is quoted. Methods raise psycopg.Error."""
+    """Runs the SQL statements on the outbox table, in one PostgreSQL session.
+
+    `name` is the table's name, quoted for SQL. The methods raise psycopg.Error.
+    """
 
     def __init__(self, connection: AsyncConnection, name: str) -> None:
         self._connection = connection
@@ -176,9 +185,10 @@ class OutboxTable:
         return self._sql_fragments["id"] != "uuid"
 
     async def try_become_reader(self) -> bool:
-        """Try to become the table's reader, for as long as this session lasts.
+        """Try to take the advisory locks that make this session the table's only reader.
 
-        PostgreSQL ends the session when it is silent. Raises CommandFailed for unusable ids.
+        They last as long as the session, which PostgreSQL ends if it stays idle. Raises CommandFailed
+        if the column `id` has an unsupported type.
         """
         await self._execute(_SESSION_SETUP_SQL)
         self._shape = oid, id_type, key_type, value_type, *_ = await self._read_shape()
@@ -201,9 +211,11 @@ class OutboxTable:
         await self._execute("SELECT")
 
     async def next_rows(self, held_topics: list[str], held_ids: list[RowId]) -> list[OutboxRow]:
-        """Return all marked rows of one topic, or else the oldest rows that no held row precedes.
+        """Return the next rows to send. Raises TableChanged.
 
-        Raises TableChanged.
+        Rows of an unfinished attempt, whose `batch` column is set, come first, one topic at a time.
+        Otherwise return the oldest rows. `held_topics` and `held_ids` are skipped, and so are rows with
+        the key of a held row.
         """
         found = await self._execute(_MARKED_ROWS_SQL, held_topics) or await self._execute(
             _OLDEST_ROWS_SQL, held_topics, held_ids, ROUND_ROWS, ROUND_BYTES
@@ -214,7 +226,11 @@ class OutboxTable:
 
     @asynccontextmanager
     async def lock_rows(self, rows: Sequence[OutboxRow]) -> AsyncIterator[RowLocks]:
-        """Run a transaction that locks the given rows, except changed ones and those locked by others."""
+        """Run the block in a transaction that tries to lock these rows, and yield which ones it got.
+
+        It does not wait for rows that others have locked. A row that has changed does not count as
+        acquired.
+        """
         async with self._connection.transaction():
             now = {
                 id_: state
@@ -230,12 +246,12 @@ class OutboxTable:
             yield RowLocks(ours, {id_ for (id_,) in busy})
 
     async def mark(self, rows: Iterable[OutboxRow], batch: str | None) -> None:
-        """Set or clear the mark of locked rows."""
+        """Set the `batch` column of rows that this transaction has locked, or clear it with None."""
         ids = [row.id for row in rows]
         await self._execute(f"UPDATE {{table}} SET batch = $2 {_WHERE_IDS_SQL}", ids, batch)
 
     async def delete(self, rows: Iterable[OutboxRow]) -> None:
-        """Delete locked rows."""
+        """Delete rows that this transaction has locked with `lock_rows`."""
         await self._execute(f"DELETE FROM {{table}} {_WHERE_IDS_SQL}", [row.id for row in rows])
 
     async def _read_shape(self) -> tuple[int, ...]:

@@ -20,7 +20,10 @@ SUSPECTS_MAX: Final = 65_536
 
 
 class CrashSuspects:
-    """The checksums of the messages that crashed processes held. Only the parent adds to them."""
+    """The messages that may have crashed a worker process, as checksums of their ids in shared memory.
+
+    Only the supervisor process adds to them.
+    """
 
     def __init__(self) -> None:
         self._checksums = RawArray(c_uint32, SUSPECTS_MAX)
@@ -29,7 +32,7 @@ class CrashSuspects:
         self._cached_checksums: set[int] = set()
 
     def add(self, checksum: int) -> None:
-        """Make a message a suspect for all processes."""
+        """Record that the message with this checksum may have caused a crash. All workers see that."""
         self._checksums[self._added_count.value % SUSPECTS_MAX] = checksum
         self._added_count.value += 1
 
@@ -43,7 +46,10 @@ class CrashSuspects:
 
 
 class WorkerMessages:
-    """The messages that one process holds, and a few that it has recently settled."""
+    """The messages that one worker process is handling, kept in shared memory in case it crashes.
+
+    A few messages that the process has recently finished may still be listed.
+    """
 
     def __init__(self, suspects: CrashSuspects, concurrency: int) -> None:
         self._suspects = suspects
@@ -53,7 +59,11 @@ class WorkerMessages:
         self._slot = 0
 
     def record_arrival(self, message: Message[Any]) -> bool:
-        """Record in the child that a message has arrived. Return whether it must run alone."""
+        """Record that the worker process has received a message.
+
+        Return whether the message is suspected of an earlier crash, and so must be handled with no
+        others.
+        """
         for _ in self._messages:
             self._slot = (self._slot + 1) % len(self._messages)
             if (previous := self._messages[self._slot]) is None or previous.is_settled:
@@ -64,6 +74,6 @@ class WorkerMessages:
         return message.deliveries > 1 and checksum in self._suspects
 
     def mark_as_suspects(self) -> None:
-        """Mark the held messages as suspects. The parent calls this after the process has crashed."""
+        """Mark a crashed worker's messages as possible causes of the crash. The supervisor calls this."""
         for checksum in set(self._checksums) - {0}:
             self._suspects.add(checksum)

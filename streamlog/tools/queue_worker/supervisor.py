@@ -34,7 +34,7 @@ RESTART_PAUSE_S: Final = 1.0
 
 
 def _kill_process_group(child: BaseProcess) -> None:
-    """Kill a child and the subprocesses of its handlers."""
+    """Kill a worker process, and any subprocesses that the user's handler started."""
     assert child.pid is not None
     child.kill()
     with suppress(ProcessLookupError, PermissionError):  # It may not have its own group yet.
@@ -55,7 +55,7 @@ class _Child:
 
 
 class WorkerSupervisor:
-    """Starts the worker processes, replaces them, and stops them together."""
+    """Starts the worker processes of a queue, replaces those that crash, and stops them together."""
 
     def __init__(
         self, assignment: WorkerProcessOptions, processes: int, say: Callable[[str], None]
@@ -73,7 +73,10 @@ class WorkerSupervisor:
         self._failure: CommandFailed | None = None
 
     def run(self) -> int:
-        """Return the exit code when all processes have ended. Raises CommandFailed."""
+        """Run the workers until all have stopped, and return the command's exit code.
+
+        Raises CommandFailed if a worker reported a failure.
+        """
         previous = {number: signal.signal(number, self._on_signal) for number in stop_signals()}
         try:
             while self._children or not self._is_stopping:
@@ -120,7 +123,10 @@ class WorkerSupervisor:
             self._children.append(_Child(child, ours, held))
 
     def _poll_child(self, child: _Child) -> None:
-        """Read a child's reports. If the child has ended, replace it or stop all the others."""
+        """Read a worker's status messages, and handle its exit if it has ended.
+
+        A worker that crashed or asked to be replaced is replaced. Any other exit stops all workers.
+        """
         pipe = child.pipe
         code = child.process.exitcode
         try:

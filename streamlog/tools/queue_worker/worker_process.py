@@ -53,7 +53,10 @@ def stop_signals() -> list[signal.Signals]:
 def run_worker_process(
     assignment: WorkerProcessOptions, parent: Connection, held_messages: WorkerMessages
 ) -> None:
-    """Work until a signal comes or the parent is gone. A failure is reported to the parent."""
+    """Run the user's handler on the queue until a signal arrives or the supervisor process dies.
+
+    This is the entry point of a worker process. A failure is sent to the supervisor.
+    """
     os.setsid()  # The terminal's signals must not reach the subprocesses of handlers.
     from streamlog.client import ClientError
 
@@ -76,7 +79,10 @@ def run_worker_process(
 
 
 def _stop_when_parent_dies(parent: Connection) -> None:
-    """Shut down gracefully when the parent dies. It never writes, so the read ends only then."""
+    """Block until the supervisor process dies, and then send SIGTERM to this process.
+
+    The supervisor never writes to the pipe, so the read ends only when the pipe closes.
+    """
     with suppress(EOFError, OSError):
         parent.recv()
     os.kill(os.getpid(), signal.SIGTERM)
@@ -88,7 +94,10 @@ def _report_to_parent(parent: Connection, report: object) -> None:
 
 
 class _Worker:
-    """Runs the user's handler on the queue. Raises CommandFailed if a name cannot be imported."""
+    """Imports the user's handler, and runs it on the queue's messages.
+
+    The constructor raises CommandFailed if the handler or an exception class cannot be imported.
+    """
 
     def __init__(
         self, assignment: WorkerProcessOptions, parent: Connection, held_messages: WorkerMessages
@@ -140,7 +149,11 @@ class _Worker:
             await queue.run(self._handler, **self._options)
 
     def _stop_on_signals(self, stop: Callable[[], None]) -> Callable[..., None]:
-        """Stop gracefully on any number of signals: systemd and the parent both send one."""
+        """Install signal handlers that call `stop`, and tell the supervisor that the worker is ready.
+
+        Repeated signals do not force an exit, because systemd and the supervisor both send one. Return
+        a function that stops the worker and asks for its replacement.
+        """
         pid = os.getpid()
 
         def retire(*_: object) -> None:
@@ -195,7 +208,7 @@ def _exception_class(name: str) -> type[Exception]:
 
 
 class _FieldsFormatter(logging.Formatter):
-    """Adds the values of the client's log events, which Python's own format leaves out."""
+    """A log formatter that appends the fields of the client's events, such as topic and offset."""
 
     def formatMessage(self, record: logging.LogRecord) -> str:  # noqa: N802 - logging's name
         fields = vars(record)

@@ -54,9 +54,10 @@ _EXPORT_HINT: Final = "make it with 'rabbitmqctl export_definitions definitions.
 
 
 def read_definitions(content: bytes, vhost: str | None) -> Definitions:
-    """Return the sections of a file, and the section "operator_policies". Raises UnusableFile.
+    """Parse RabbitMQ's exported definitions, and return the items by section. Raises UnusableFile.
 
-    With `vhost`, other virtual hosts are left out, and items that name none belong to this one.
+    The result has an extra section, "operator_policies". With `vhost`, other virtual hosts are left
+    out, and items that name no virtual host belong to this one.
     """
     document = _parse_document(decode_text(content))
     found = {name: e for name, e in document.items() if e and isinstance(e, list)}

@@ -39,7 +39,7 @@ _IDENTITY_FIELDS: Final = {
 
 
 async def compare(admin: Admin, plan: RabbitImportPlan) -> None:
-    """Mark the steps that are done already, and those that conflict with an existing definition."""
+    """Compare an import plan with the cluster, and mark the steps that are already done or conflict."""
     exchanges = await admin.list_exchanges()
     vhosts = {each.vhost for each in exchanges}
     with suppress(PermissionDenied):  # A user may import into a virtual host of its own.
@@ -63,9 +63,9 @@ async def compare(admin: Admin, plan: RabbitImportPlan) -> None:
 
 
 def _skip_own_acls(plan: RabbitImportPlan, principal: str) -> None:
-    """Leave out all ACLs of the importing user if one of them is a denial.
+    """Skip all ACLs for the user who runs the import, if one of them would deny that user something.
 
-    Without the denial, the other ACLs would grant too much.
+    The allow ACLs are skipped too, because without the deny ACL they would grant too much.
     """
     own = {
         e: e.entry
@@ -111,7 +111,10 @@ def _describe_conflict(step: RabbitImportStep, known: Mapping[str, Any]) -> str:
 
 
 async def carry_out(admin: Admin, plan: RabbitImportPlan) -> None:
-    """Create the new things, and note each refusal. Raises ClientError if the cluster fails."""
+    """Create the plan's new objects in the cluster, and record each refusal in its step.
+
+    Raises ClientError if the cluster itself fails.
+    """
     methods: dict[str, Callable[..., Awaitable[bool]]] = {
         "virtual host": admin.create_virtual_host,
         "exchange": admin.declare_exchange,
@@ -133,7 +136,10 @@ async def carry_out(admin: Admin, plan: RabbitImportPlan) -> None:
 
 
 async def _attempt_steps(steps: Sequence[RabbitImportStep], call: Awaitable[object]) -> None:
-    """Await the call for some steps, and record its outcome. Raises errors that affect all steps."""
+    """Await the admin call that carries out these steps, and record its outcome in them.
+
+    An error that would also fail every other step is raised instead.
+    """
     try:
         await call
     except ClientError as error:

@@ -65,7 +65,7 @@ _UNRESTRICTABLE_REMARK: Final = (
 
 
 class NameOrPrefix(NamedTuple):
-    """A pattern that an ACL can express: an exact name, or a prefix."""
+    """An exact name or a name prefix, which are the two kinds of pattern that an ACL supports."""
 
     name: str
     prefixed: bool
@@ -81,10 +81,11 @@ _MATCH_ALL: Final = NameOrPrefix("", True)
 def translate_pattern(
     pattern: str, *, may_be_empty: bool = False
 ) -> tuple[list[NameOrPrefix], bool]:
-    """Return names and prefixes that the pattern matches, and whether it matches nothing else.
+    """Translate a regular expression from RabbitMQ's permissions into exact names and prefixes.
 
-    RabbitMQ searches for a pattern anywhere in a name, and takes the empty pattern for `^$`.
-    A routing key `may_be_empty`, unlike the name of a queue or an exchange.
+    Also return whether they cover everything that the expression matches. RabbitMQ searches for a
+    pattern anywhere in a name, and treats the empty pattern as `^$`. Set `may_be_empty` for routing
+    keys, which can be empty, unlike the names of queues and exchanges.
     """
     alternatives = _expand_alternatives(pattern or "^$")
     matches = list[NameOrPrefix]()
@@ -105,7 +106,7 @@ def translate_pattern(
 
 
 def _expand_alternatives(pattern: str) -> list[str]:
-    """Expand the groups of a pattern into plain alternatives, or return [] if it is too complex."""
+    """Expand a regular expression such as `a(b|c)` to ["ab", "ac"], or return [] if it is too complex."""
     if re.search(r"\[|\\[()|\\Q]|\\$", pattern):
         return []
     texts = [f"({pattern})"]

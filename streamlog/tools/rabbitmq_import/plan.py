@@ -14,7 +14,10 @@ DEFINITION_KINDS: Final = ("virtual host", "exchange", "queue", "binding", "user
 
 @dataclass(slots=True, eq=False)
 class RabbitImportStep:
-    """One definition to create. It has either the `options` of an admin method, or an access `entry`."""
+    """One virtual host, exchange, queue, binding, user or ACL to import, with its outcome.
+
+    A user or an ACL is in `entry`. The others have `options`, the arguments for their admin method.
+    """
 
     kind: str
     label: str
@@ -26,7 +29,7 @@ class RabbitImportStep:
 
 @dataclass(slots=True)
 class RabbitImportPlan:
-    """The steps of an import, and its report."""
+    """The objects that an import from RabbitMQ will create, and its warnings for the operator."""
 
     steps: list[RabbitImportStep] = field(default_factory=list)
     remarks: dict[str, dict[str, None]] = field(default_factory=dict)
@@ -35,11 +38,11 @@ class RabbitImportPlan:
     """Whether a policy sets something that an argument could set instead."""
 
     def add_remark(self, explanation: str, subject: str) -> None:
-        """Report something that is left out, or that will behave differently."""
+        """Warn in the import's report that `subject` is left out, or will behave differently."""
         self.remarks.setdefault(explanation, {})[subject] = None
 
     def retract_remarks(self, explanation: str, subjects: Iterable[str]) -> None:
-        """Take back remarks that do not apply to this cluster."""
+        """Remove a warning from the report for those subjects to which it turned out not to apply."""
         remaining = self.remarks.get(explanation, {})
         for each in subjects:
             remaining.pop(each, None)
@@ -48,5 +51,5 @@ class RabbitImportPlan:
 
 
 def label_of(kind: str, item: dict[str, Any]) -> str:
-    """Name an item of a virtual host for the report."""
+    """Return a name for a definition in the report, such as "queue 'orders' in '/'"."""
     return f"{kind} {item['name']!r} in {item['vhost']!r}"

@@ -46,7 +46,10 @@ _UNREADABLE_REMARK: Final = "The patterns of these policies cannot be read, so t
 
 
 class PolicyTranslator:
-    """Turns the policies of one file into arguments, and adds remarks about them to the plan."""
+    """Converts RabbitMQ's policies to arguments of queues and exchanges, such as `x-max-length`.
+
+    It also adds warnings about the policies to the import's plan.
+    """
 
     def __init__(self, definitions: Definitions, plan: RabbitImportPlan, *, applies: bool) -> None:
         self._plan = plan
@@ -79,7 +82,10 @@ class PolicyTranslator:
         return usable
 
     def arguments_of(self, kind: str, item: DefinitionItem) -> DefinitionItem:
-        """Return the arguments with which to declare a "queue" or an "exchange"."""
+        """Return the arguments with which to declare a "queue" or an "exchange".
+
+        They include the effect of the matching policies if the user chose to apply policies.
+        """
         own: DefinitionItem = item["arguments"]
         merged = dict(own)
         targets = ["all", f"{kind}s"]

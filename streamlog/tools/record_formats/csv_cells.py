@@ -19,7 +19,7 @@ from streamlog.tools.record_formats.parser import LineUnreadable, quote_shortene
 
 
 class ColumnType(StrEnum):
-    """The types that `--column-type` can demand."""
+    """The types that a user can force on a CSV column with `--column-type`."""
 
     STRING = "string"
     NUMBER = "number"
@@ -56,7 +56,7 @@ _LENIENT_NUMBER: Final = re.compile(r"([-+\u2212]?)0*([0-9]*)(?:\.([0-9]*))?([eE
 
 
 class CsvColumn:
-    """Converts the cells of one CSV column to JSON, and learns its decimal mark from them."""
+    """Converts the cells of one CSV column to JSON, and infers whether it uses decimal commas."""
 
     def __init__(
         self,
@@ -67,14 +67,14 @@ class CsvColumn:
         decimal_mark: str | None,
         note: Callable[[str], None],
     ) -> None:
-        """Describe the column.
+        """Create the converter for one column.
 
         Args:
-            name: Its name in the header.
-            kind: The type that the user demands of every cell, or None.
-            delimiter: That of the file. Semicolons suggest a country with a decimal comma.
-            decimal_mark: The user's choice, or None. Thousands separators are removed only with it.
-            note: Called with what the user should know, at most once for each kind of surprise.
+            name: The column's name in the header.
+            kind: The type that the user requires of every cell, or None to infer each cell's type.
+            delimiter: The file's delimiter. Semicolons suggest a country with a decimal comma.
+            decimal_mark: The user's choice, or None. Only with it are thousands separators removed.
+            note: Called with a warning for the user, at most once for each kind of warning.
         """
         self.name = name
         self._kind = kind

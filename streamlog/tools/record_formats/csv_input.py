@@ -54,7 +54,7 @@ _FORCED_TEXT: Final = re.compile(r'="([^"]*)"')
 
 @dataclass(frozen=True, slots=True)
 class CsvOptions:
-    """The user's description of a CSV file. The reader detects the options that are None."""
+    """The command-line options for reading a CSV file. An option that is None is detected."""
 
     delimiter: str | None = None
     columns: Sequence[str] | None = None
@@ -67,9 +67,10 @@ class CsvOptions:
 
 
 class CsvInput(InputSplitter):
-    """Splits CSV input into rows, and converts each row to a record.
+    """Splits CSV input into rows, and converts each row to a record with a JSON value.
 
-    There is one item for each line, as with `RowSplitter`. A line without data is an empty item.
+    `feed` returns one entry per input line, so that errors can name line numbers. A line that does not
+    begin a data row, such as the header, gives an empty entry.
     """
 
     def __init__(
@@ -98,9 +99,9 @@ class CsvInput(InputSplitter):
         self._has_totals = False
 
     def feed(self, block: bytes) -> list[bytes]:
-        """Return the items that are complete now. An empty block ends the input.
+        """Add a block of input, and return the rows that it completes. An empty block ends the input.
 
-        Raises CommandFailed, before any row is returned, if the start of the table is not usable.
+        Raises CommandFailed, before any row is returned, if the header or the delimiter is unusable.
         """
         lines = self._split_lines(block)
         too_long = f"it is longer than {LINE_BYTES_MAX} bytes" * (
@@ -142,7 +143,11 @@ class CsvInput(InputSplitter):
     def _find_table_start(
         self, lines: list[bytes], *, final: bool
     ) -> tuple[list[bytes], list[bytes]]:
-        """Return an item for each line above the table, and the table's lines if it can begin."""
+        """Skip the lines above the table, and detect the delimiter once enough lines have arrived.
+
+        Return an empty entry for each skipped line, and the table's first lines, or [] if more are
+        needed.
+        """
         above: list[bytes] = []
         for line in lines:
             if self._first_lines:
@@ -171,7 +176,10 @@ class CsvInput(InputSplitter):
         return above, head
 
     def _begin_table(self, rows: list[bytes], line: int) -> None:
-        """Find the columns, and blank the header among the first rows, which begin on `line`."""
+        """Set up the columns from the table's first rows, and replace the header row by an empty one.
+
+        `line` is the line number of the first row.
+        """
         assert self._row_splitter is not None
         sample: list[tuple[int, list[str]]] = []
         for number, row in enumerate(rows[:SAMPLE_ROWS], line):
@@ -195,7 +203,10 @@ class CsvInput(InputSplitter):
                 column.infer_decimal_mark(cell)
 
     def _header_names(self, below: list[tuple[int, list[str]]]) -> list[str]:
-        """Return the names in the header, after checking that it is one. Raises LineUnreadable."""
+        """Return the column names in the header row.
+
+        Raises LineUnreadable if that row looks like a title or like data.
+        """
         names = [" ".join(name.split()) for name in self._header]
         for index, (number, cells) in enumerate(below[:-1]):
             is_wider = any(cells[len(names) :]) or not all(names[1 : _used_width(cells)])
@@ -251,7 +262,10 @@ class CsvInput(InputSplitter):
             self._columns.append((name and f"{json_string(name)}:", column))
 
     def parse(self, item: bytes) -> ParsedRecord | None:
-        """Return the record of a row, or None if the line is no data. Raises LineUnreadable."""
+        """Convert a CSV row to a record. Return None for a blank row or a repeated header.
+
+        Raises LineUnreadable.
+        """
         if not item:
             return None
         assert self._row_splitter is not None
@@ -289,7 +303,7 @@ class CsvInput(InputSplitter):
         return self._fields.record(value, lambda name: cells[self._field_indexes[name]] or None)
 
     def _check_width(self, cells: list[str]) -> None:
-        """Refuse a row that lacks a named column, or has something beyond the last column."""
+        """Raise LineUnreadable if a row has too few cells, or has content beyond the last column."""
         assert self._row_splitter is not None
         if len(cells) < self._named_width:
             advice = "the row may be cut off, or be a remark below the table"

@@ -19,10 +19,10 @@ _QUOTED: Final = re.compile(r'"[^"]*"?')
 
 
 class RowSplitter:
-    """Joins the lines of each row, which may have line breaks inside quotes.
+    """Groups the lines of CSV input into rows, since a quoted cell may contain line breaks.
 
-    Invariant: there is one item for each line. A row is the item of its first line, and its further
-    lines are empty items, so the number of an item is the line on which an editor shows the row.
+    Invariant: `feed` returns one entry per line. A row's first line gives the whole row, and its
+    further lines give empty entries. So an entry's number is the line on which an editor shows the row.
     """
 
     def __init__(self, delimiter: str) -> None:
@@ -43,7 +43,7 @@ class RowSplitter:
         self._unclosed_bytes = 0
 
     def feed(self, lines: Sequence[bytes], *, final: bool) -> list[bytes]:
-        """Take lines with their ends, and return the items of the rows that are complete now."""
+        """Add lines, including their line endings, and return the rows that they complete."""
         items: list[bytes] = []
         for line in lines:
             if self._unclosed_lines:

@@ -37,13 +37,13 @@ class TimestampFieldParser:
     def __init__(
         self, field: str, form: str | None, zone: str | None, note: Callable[[str], None]
     ) -> None:
-        """Check the options. Raises CommandFailed.
+        """Create a parser from the user's options. Raises CommandFailed if one is invalid.
 
         Args:
             field: The name of the field.
             form: A unit of Unix time or a pattern for `strptime`; None accepts the unambiguous forms.
-            zone: The zone of times that are written without one; None is this machine's.
-            note: Called, once for each, with the assumptions that were made.
+            zone: The time zone of times that are written without one; None is this machine's.
+            note: Called once for each assumption that the parser makes, such as a unit.
         """
         if form is not None and form not in _MS_PER_UNIT and not re.search("%[YyG]", form):
             raise CommandFailed(
@@ -58,7 +58,7 @@ class TimestampFieldParser:
         self._noted: set[str] = set()
 
     def read(self, text: str) -> int:
-        """Return the time that the text stands for. Raises LineUnreadable."""
+        """Parse a field's text as a time, and return Unix milliseconds. Raises LineUnreadable."""
         time_ms = None
         with suppress(ValueError, OverflowError, OSError, re.error):
             time_ms = self._to_unix_ms(text.strip())

@@ -34,8 +34,9 @@ _CONTROL_CHARACTERS: Final = re.compile(rb"[\x00-\x08\x0b\x0c\x0e-\x1f]")
 
 
 def open_input(file: Path | None) -> int:
-    """Return the descriptor to read, which is standard input for None and "-". Raises
-    CommandFailed.
+    """Open the input file, and return its descriptor. None and "-" mean standard input.
+
+    Raises CommandFailed.
     """
     if file is None or str(file) == "-":
         return sys.stdin.fileno()
@@ -60,17 +61,23 @@ class InputSplitter(ABC):
 
     @abstractmethod
     def feed(self, block: bytes) -> list[bytes]:
-        """Return the items that are complete now. An empty block ends the input."""
+        """Add a block of input, and return the items, such as lines, that it completes.
+
+        An empty block ends the input.
+        """
 
     def place(self, number: int) -> str:
-        """Describe where an item is, such as "line 7". It is from the last `feed`, or the next one."""
+        """Return the location of the item with this number for an error message, such as "line 7".
+
+        The item must be one that the last `feed` returned, or the one that follows them.
+        """
         return f"{self.unit} {number}"
 
 
 class LineSplitter(InputSplitter):
-    """Splits blocks into whole lines, without their line endings.
+    """Splits blocks of input bytes into whole lines, without their line endings.
 
-    Invariant: the lines are the same wherever the blocks end.
+    Invariant: the lines do not depend on where one block ends and the next begins.
     """
 
     def __init__(
@@ -84,11 +91,11 @@ class LineSplitter(InputSplitter):
         """Choose how lines are read. Raises CommandFailed for an unknown encoding.
 
         Args:
-            note: Called with a remark about lines that may not be stored as the user meant.
-            encoding: As `Utf8Converter` takes it.
+            note: Called with a warning about lines that may not be stored as the user meant.
+            encoding: The input's character encoding. Without one, only a byte-order mark converts it.
             windows: Whether lines end with CR LF. With None, the first line decides. With False,
                 each newline ends a line, and blank lines are kept.
-            raw: Whether to take the bytes as they are. It implies that `windows` is False.
+            raw: Whether to leave the bytes unconverted. It implies that `windows` is False.
         """
         self._note = note
         self._utf8_converter = None if raw else Utf8Converter(encoding)
@@ -106,7 +113,7 @@ class LineSplitter(InputSplitter):
         """The number of lines that were split off."""
 
     def feed(self, block: bytes) -> list[bytes]:
-        """Return the lines that are complete now. An empty block ends the input."""
+        """Add a block of input, and return the lines that it completes. An empty block ends the input."""
         data = block if self._utf8_converter is None else self._utf8_converter.feed(block)
         *lines, last = data.split(b"\n")
         if lines:
@@ -149,7 +156,7 @@ class LineSplitter(InputSplitter):
         return lines
 
     def _note_suspicious_lines(self, lines: list[bytes], joined: bytes) -> None:
-        """Report the first line that may not be stored as the user meant."""
+        """Warn about the first line that keeps a carriage return, and the first that is not UTF-8."""
         if self._checks_line_endings and not self._uses_crlf and b"\r" in joined:
             ends = (index for index, line in enumerate(lines) if line.endswith(b"\r"))
             if (index := next(ends, None)) is not None:
@@ -170,7 +177,10 @@ class LineSplitter(InputSplitter):
                 )
 
     def _defer_trailing_blanks(self, lines: list[bytes], *, final: bool) -> list[bytes]:
-        """Hold back the blank lines after text until more text follows."""
+        """Return the lines without trailing blank ones, which are kept back until more text follows.
+
+        Blank lines at the end of the input are therefore dropped.
+        """
         lines = self._pending_blank_lines + lines
         end = len(lines)
         self._has_text = self._has_text or any(map(bytes.strip, lines))
@@ -184,10 +194,11 @@ class LineSplitter(InputSplitter):
 
 
 async def read_lines(descriptor: int, splitter: InputSplitter) -> AsyncIterator[list[bytes]]:
-    """Yield whole items as they arrive. Raises LineUnreadable for the item after the last one.
+    """Read a file descriptor, and yield lists of the lines or other items that `splitter` finds.
 
-    A thread reads, because not every kind of descriptor can be polled. It is a daemon thread and
-    uses the bare descriptor, so that Ctrl-C waits neither for a terminal nor for a lock of `sys`.
+    Raises LineUnreadable if the input after the yielded items cannot be read. A thread does the
+    reading, because not every kind of descriptor can be polled. It is a daemon thread and uses the bare
+    descriptor, so that Ctrl-C waits neither for a terminal nor for the lock of `sys.stdin`.
     """
     loop = asyncio.get_running_loop()
     blocks: asyncio.Queue[bytes | OSError] = asyncio.Queue()

@@ -52,7 +52,7 @@ class Utf8Converter:
                 )
 
     def feed(self, block: bytes) -> bytes:
-        """Return the next part of the text. An empty block ends the input."""
+        """Convert the next block of input to UTF-8. An empty block ends the input."""
         if self._first_bytes is not None:
             head = self._first_bytes + block
             if block and len(head) < ENCODING_PROBE_BYTES and _may_begin_with_bom(head):
@@ -68,7 +68,7 @@ class Utf8Converter:
         return block if self._decoder is None else self._convert(block, final=not block)
 
     def _choose_decoder(self, head: bytes) -> bytes:
-        """Choose the decoder, and return the bytes after the byte-order mark."""
+        """Detect the encoding from the input's first bytes, and return them without a byte-order mark."""
         encoding = self._encoding
         wide, mark_bytes = detect_encoding(head)
         if mark_bytes:

@@ -63,7 +63,7 @@ _VALUE_DECODER: Final = json.JSONDecoder(
 
 
 class JsonInput(InputSplitter):
-    """Splits the input into objects, and makes a record of each."""
+    """Splits JSON input into its objects, and converts each object to a record."""
 
     def __init__(
         self,
@@ -75,17 +75,18 @@ class JsonInput(InputSplitter):
         are_records: bool | None = None,
         encoded: Collection[str] = (),
     ) -> None:
-        """Prepare the reading. Raises CommandFailed for an unknown encoding.
+        """Choose how JSON input is read. Raises CommandFailed for an unknown encoding.
 
         Args:
-            fields: The fields of a value that give the key and the time.
-            note: Called with what the user should know.
-            encoding: As `Utf8Converter` takes it.
-            raw: As `LineSplitter` takes it.
-            are_records: Whether the objects are records or values. With None the first object
-                decides for all, so that one topic does not get a mix.
-            encoded: Which of "key" and "value" the caller encodes by a schema. It gets their
-                decoded fields, even if a record also has their stored bytes.
+            fields: The fields of an object that give its record's key and timestamp.
+            note: Called with warnings for the user.
+            encoding: The input's character encoding, if the user named one.
+            raw: Whether to leave the bytes of lines unconverted.
+            are_records: Whether each object describes a whole record, with a key, a value and headers,
+                or is itself the value. With None the first object decides for all, so that one topic
+                does not get a mix.
+            encoded: Which of "key" and "value" the caller encodes with a schema. For those, the JSON
+                fields are used, even if the object also has the raw bytes in base64.
         """
         self._schema_encoded_parts = encoded
         self._noted_base64_parts: set[str] = set()
@@ -111,7 +112,10 @@ class JsonInput(InputSplitter):
             self._note(note)
 
     def feed(self, block: bytes) -> list[bytes]:
-        """Return the lines or objects that are complete now. An empty block ends the input."""
+        """Add a block of input, and return the text of each JSON object or line that it completes.
+
+        An empty block ends the input.
+        """
         if self._first_blocks is not None:
             items = self._detect_layout(block)
         elif self._object_splitter is not None:
@@ -150,16 +154,19 @@ class JsonInput(InputSplitter):
         return objects
 
     def place(self, number: int) -> str:
-        """Describe where an item is. It is from the last `feed`, or the next one."""
+        """Return an item's location for an error message, such as "object 3 (line 7)".
+
+        The item must be one that the last `feed` returned, or the one that follows them.
+        """
         if self._object_splitter is None:
             return super().place(number)
         lines = [*self._object_splitter.lines, self._object_splitter.line]
         return f"object {number} (line {lines[number - self._item_count - 2]})"
 
     def _detect_object_kind(self, items: list[bytes]) -> None:
-        """Decide from the first valid object whether objects are records or plain values.
+        """Decide from the first valid object whether objects describe whole records or are values.
 
-        An object counts even if `--from-line` skips it.
+        That object decides even if `--from-line` skips it.
         """
         for item in items:
             with suppress(LineUnreadable):
@@ -183,7 +190,7 @@ class JsonInput(InputSplitter):
                 return
 
     def parse(self, item: bytes) -> ParsedRecord:
-        """Return the record of a line or an object. Raises LineUnreadable."""
+        """Convert the text of one JSON object to a record. Raises LineUnreadable."""
         if self._are_records:
             return self._to_record(
                 self._decode_object(_RECORD_DECODER, item.decode(errors="surrogateescape"))

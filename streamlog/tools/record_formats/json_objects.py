@@ -34,7 +34,7 @@ _EXPECTED_BY_STATE: Final = {
 
 
 class ObjectSplitter:
-    """Takes blocks of UTF-8 and returns the text of each object that is complete."""
+    """Splits a JSON array, or a series of objects, into the text of each object as the input arrives."""
 
     def __init__(self) -> None:
         self.error = ""
@@ -52,7 +52,7 @@ class ObjectSplitter:
         self._in_string = False
 
     def feed(self, data: bytes, *, final: bool) -> list[bytes]:
-        """Return the objects that are complete now. `final` says that the input ends here."""
+        """Add UTF-8 input, and return the objects that it completes. `final` marks the input's end."""
         self._buffer += data
         objects = []
         self.lines = []
@@ -77,14 +77,14 @@ class ObjectSplitter:
         self._start = self._position
 
     def _skip(self, pattern: re.Pattern[bytes]) -> bytes:
-        """Move behind the match, and return the byte there; empty at the end of the buffer."""
+        """Advance past a match of `pattern`, and return the next byte, or b"" at the buffer's end."""
         match = pattern.match(self._buffer, self._position)
         assert match is not None  # Each pattern matches the empty text.
         self._position = match.end()
         return bytes(self._buffer[self._position : self._position + 1])
 
     def _find_object_start(self) -> bool:
-        """Move behind the next opening brace. Return False if the buffer has none."""
+        """Advance past the opening brace of the next object. Return False if the buffer has none."""
         while True:
             found = self._skip(_SPACE)
             self._advance()
@@ -104,7 +104,7 @@ class ObjectSplitter:
                 return True
 
     def _find_object_end(self) -> bool:
-        """Move behind the end of the object. Return False if the buffer ends first."""
+        """Advance past the current object's closing brace. Return False if the buffer ends first."""
         while self._depth:
             found = self._skip(_IN_STRING if self._in_string else _TO_BRACKET)
             if not found or (found == b"\\" and self._position + 1 == len(self._buffer)):

@@ -23,13 +23,16 @@ _HEADER_FIELDS: Final = frozenset({"name", "value", "value_encoding"})
 
 
 def has_position(content: dict[str, Any]) -> bool:
-    """Return whether the object has a topic, a partition and an offset as a consumer prints them."""
+    """Return whether a JSON object has a topic, a partition and an offset, as consumers print them."""
     numbers = (content.get("partition"), content.get("offset"))
     return isinstance(content.get("topic"), str) and all(type(each) is int for each in numbers)
 
 
 def lookalike_fields(content: dict[str, Any]) -> list[str]:
-    """Return the fields such as "topic" that are the user's data, because the object has no position."""
+    """Return the fields of a JSON object that are named like record metadata, but hold user data.
+
+    A field such as "topic" counts as user data unless the object has a topic, a partition and an offset.
+    """
     if has_position(content):
         return []
     return sorted(
@@ -49,7 +52,7 @@ def _known_fields(content: dict[str, Any]) -> frozenset[str]:
 
 
 def decoded_parts(content: dict[str, Any]) -> list[str]:
-    """Return which of "key" and "value" were printed decoded, together with their stored bytes."""
+    """Return which of "key" and "value" a JSON record has both decoded by a schema and in base64."""
     return [
         part
         for part in ("key", "value")
@@ -58,7 +61,7 @@ def decoded_parts(content: dict[str, Any]) -> list[str]:
 
 
 def unknown_fields(content: dict[str, Any]) -> list[str]:
-    """Return the names of the fields that cannot be stored as any part of a record."""
+    """Return the fields of a JSON object that would be lost if it were read as a whole record."""
     known = _known_fields(content)
     foreign = [] if content.keys() <= known else [name for name in content if name not in known]
     encodings = ("key_encoding", "value_encoding")
@@ -74,10 +77,10 @@ def unknown_fields(content: dict[str, Any]) -> list[str]:
 
 
 def record_of_json(content: dict[str, Any], stored: Collection[str] = ()) -> ParsedRecord:
-    """Return the record of an object that has a "value" or a "payload". Raises LineUnreadable.
+    """Convert a JSON object with a "value" or a "payload" to a record. Raises LineUnreadable.
 
-    The topic, partition and offset that it was read from are not used. The `stored` parts are
-    taken from their bytes in base64, and not from their decoded fields.
+    The object's topic, partition and offset are ignored. `stored` names which of "key" and "value" to
+    take from their raw bytes in base64 instead of from their decoded fields.
     """
     key, value = (f"{part}_base64" if part in stored else part for part in ("key", "value"))
     time = "timestamp_ms"

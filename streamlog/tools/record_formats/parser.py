@@ -37,7 +37,7 @@ _BINARY_ENCODINGS: Final = ("hex", "base64")
 
 
 class ParsedRecord(NamedTuple):
-    """The parts of a record that a line gives. A part is None if it is missing or null."""
+    """A record that was parsed from one line of input. A field is None if it is missing or null."""
 
     key: bytes | None
     value: bytes | None
@@ -113,7 +113,11 @@ def with_defaults(
 
 
 def template_parser(template: str) -> Parser:
-    """Return a parser for a template. Raises CommandFailed, and the parser raises LineUnreadable."""
+    """Return a function that parses an input line by a template such as `%k=%v`.
+
+    Raises CommandFailed for an invalid template. The function raises LineUnreadable for a line that
+    does not match.
+    """
     pieces = _parse_checked_template(template)
     fields = [piece for piece in pieces if isinstance(piece, TemplateField)]
     pattern = re.compile(b"".join(map(_piece_pattern, pieces)), re.DOTALL)
@@ -174,7 +178,10 @@ def _parse_checked_template(template: str) -> list[TemplatePiece]:
 
 
 def ends_with_raw_field(template: str) -> bool:
-    """Return whether a carriage return at the end of a line may belong to the last field."""
+    """Return whether a template ends with a header, or with a key or value that is not hex or base64.
+
+    A carriage return at the end of a line may then be part of that field.
+    """
     last = _parse_checked_template(template)[-1]
     return isinstance(last, TemplateField) and (
         last.letter == "h" or (last.letter in "kv" and last.argument not in _BINARY_ENCODINGS)

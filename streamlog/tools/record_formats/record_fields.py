@@ -11,7 +11,10 @@ from streamlog.tools.record_formats.parser import LineUnreadable, ParsedRecord, 
 
 @dataclass(frozen=True, slots=True)
 class RecordFields:
-    """The options `--key-field` and `--timestamp-field`. Both fields also stay in the value."""
+    """The fields of a CSV row or a JSON object that supply its record's key and timestamp.
+
+    The user names them with `--key-field` and `--timestamp-field`. Both fields also stay in the value.
+    """
 
     key: str | None = None
     timestamp_parser: TimestampFieldParser | None = None
@@ -20,14 +23,15 @@ class RecordFields:
 
     @property
     def names(self) -> list[str]:
-        """The names of the key field and the time field, as far as the user gave them."""
+        """The names of the key field and the timestamp field, without any that the user did not give."""
         names = (self.key, None if self.timestamp_parser is None else self.timestamp_parser.field)
         return [name for name in names if name is not None]
 
     def record(self, value: bytes, text_of: Callable[[str], str | None]) -> ParsedRecord:
-        """Return the record with this value. Raises LineUnreadable.
+        """Build a record with this value, and with the key and the timestamp from the chosen fields.
 
-        `text_of` returns the text of a field as it was written, or None for a null.
+        `text_of` returns the text of a field as it was written, or None for a null. Raises
+        LineUnreadable.
         """
         key = None if self.key is None else text_of(self.key)
         timestamp_ms = None

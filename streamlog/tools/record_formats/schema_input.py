@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 
 class _FloatWithText(float):
-    """A number with a fraction. A decimal field reads its text, which has all the digits."""
+    """A float that keeps its original JSON text, so that a schema's decimal field loses no digits."""
 
     text: str
 
@@ -43,7 +43,10 @@ def with_schema_encoding(
     *,
     is_table: bool,
 ) -> Parser:
-    """Return a parser that encodes keys and values. `is_table` says that values are CSV rows."""
+    """Wrap a line parser so that it encodes keys and values with their registered schemas.
+
+    `is_table` says that the values come from CSV rows.
+    """
     encode_value: Callable[[SchemaSerializer, bytes, str], bytes] = (
         _encode_csv_row if is_table else encode_text
     )
@@ -63,9 +66,10 @@ def with_schema_encoding(
 
 
 def encode_text(serialize: SchemaSerializer, data: bytes, part: str) -> bytes:
-    """Encode JSON. If that fails, encode the text as a string, such as a key without quotes.
+    """Parse a key or value as JSON, and encode it with its schema. Raises LineUnreadable.
 
-    `part` is "key" or "value". Raises LineUnreadable.
+    If that fails, try the text as a plain string, such as a key without quotes. `part` is "key" or
+    "value", for error messages.
     """
     try:
         text = data.decode()

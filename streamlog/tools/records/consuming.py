@@ -35,14 +35,17 @@ class RecordSink(Protocol):
         """Write or buffer some records of one partition."""
 
     def flush(self) -> None:
-        """Return when all records so far have been written."""
+        """Write out any buffered records before returning."""
 
     def is_closed(self) -> bool:
         """Return whether nobody reads the output any more."""
 
 
 class ConsumeRun(ABC):
-    """One run of `consume`, which copies a consumer's records to a sink. Subclasses decide its end."""
+    """One run of `streamlog consume`, which copies a consumer's records to an output.
+
+    Subclasses decide when the run ends.
+    """
 
     def __init__(self, consumer: Consumer) -> None:
         self._consumer = consumer
@@ -51,12 +54,12 @@ class ConsumeRun(ABC):
 
     @abstractmethod
     async def _is_at_end(self) -> bool:
-        """Return whether there is nothing more to write. Raises ClientError."""
+        """Return whether the run has read all that it should, and can stop. Raises ClientError."""
 
     def _records_to_write(
         self, _pair: TopicPartition, records: list[ConsumerRecord]
     ) -> list[ConsumerRecord]:
-        """Return the records of a partition that should be written."""
+        """Filter a partition's polled records before they are output. By default, all are kept."""
         return records
 
     async def copy_to(self, sink: RecordSink, count: int | None) -> int:
@@ -91,7 +94,10 @@ class RangeConsumeRun(ConsumeRun):
     def __init__(
         self, consumer: Consumer, admin: Admin, choices: Sequence[PartitionSelection]
     ) -> None:
-        """Read `choices`. An unbounded read of a whole topic includes partitions added later."""
+        """Prepare to read the partitions that `choices` selects.
+
+        If a whole topic is read without an end position, partitions that are added later are read too.
+        """
         super().__init__(consumer)
         self._admin = admin
         self._choices = choices
@@ -103,9 +109,9 @@ class RangeConsumeRun(ConsumeRun):
     async def assign_range(
         self, wanted: PositionRange, new_consumer: Callable[[], Consumer]
     ) -> None:
-        """Assign the partitions and seek to the start of the range.
+        """Assign the partitions, and seek to the start of the `wanted` range.
 
-        A second consumer, from `new_consumer`, counts the last records if the range needs that.
+        If a position counts records back from the end, a second consumer from `new_consumer` finds it.
         Raises CommandFailed if a partition or offset does not exist, or ClientError.
         """
         bounds = await bounds_of(self._admin, await selected_partitions(self._admin, self._choices))

@@ -59,7 +59,7 @@ class LineDeliveryTracker:
         return Line
 
     def _add_failure(self, line: int, error: ClientError) -> ClientError:
-        """Count a failure, and return the error to show for the line."""
+        """Count a record that could not be stored, and return the error to show for its input line."""
         if "record_index" in error.metadata:
             error = self._error_for_line(line, error)
         self.failed_count += 1
@@ -72,9 +72,10 @@ class LineDeliveryTracker:
         return error
 
     def _error_for_line(self, line: int, error: ClientError) -> ClientError:
-        """Reword the error of a batch for one line, because users know lines, not batch indexes.
+        """Reword a batch's error for one input line, saying whether that line's record was at fault.
 
-        The producer reports a batch's records in order, and passes the same error object to each.
+        Users know line numbers, not indexes in batches. This relies on the producer, which reports a
+        batch's records in order, and passes the same error object to each.
         """
         self._batch_index = self._batch_index + 1 if error is self._batch_error else 0
         self._batch_error = error

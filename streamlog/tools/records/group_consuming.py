@@ -41,7 +41,10 @@ class GroupConsumeRun(ConsumeRun):
         self._idle_since_s: float | None = None
 
     async def copy_to(self, sink: RecordSink, count: int | None) -> int:
-        """Write records like the base class, and then commit them."""
+        """Write records to the sink until the end or `count` is reached, and commit their offsets.
+
+        Return the number of records written.
+        """
         try:
             return await super().copy_to(sink, count)
         finally:
@@ -58,7 +61,11 @@ class GroupConsumeRun(ConsumeRun):
             self._note(f"the last records were not committed, and will be printed again: {why}")
 
     async def _is_at_end(self) -> bool:
-        """Return whether `exit_at_end` is set and each partition has reached its recorded end."""
+        """Return whether a run with `exit_at_end` should stop.
+
+        It stops when each partition has reached the end offset that it had when it was assigned, or
+        when this member has had no partitions for a while.
+        """
         if self._transaction_watch is None:
             return False
         member = self._consumer.membership

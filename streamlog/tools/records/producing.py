@@ -33,7 +33,7 @@ BLANK_LINES_KEPT: Final = 1_000_000
 
 
 class ProduceInterrupted(CommandFailed):
-    """A signal or a closed pipe ended the run. The message says which records are stored."""
+    """A signal or a closed pipe ended `streamlog produce`. The message says which records are stored."""
 
 
 class ProduceReporter(Protocol):
@@ -46,10 +46,10 @@ class ProduceReporter(Protocol):
         """Report where the record of one line was stored, or why it failed."""
 
     def check(self) -> None:
-        """Raise BrokenPipeError if nobody reads the report any more."""
+        """Raise BrokenPipeError if the program that reads the command's output has closed the pipe."""
 
     def waiting(self) -> None:
-        """Say that the run was interrupted and still waits for acknowledgements."""
+        """Tell the user that the command was interrupted, but still waits for acknowledgements."""
 
     def finish(self, size_bytes: int, seconds: float) -> None:
         """End the report after the last acknowledgement."""
@@ -75,10 +75,10 @@ class ProduceRun:
         report: ProduceReporter,
         note: NoteCallback,
     ) -> None:
-        """Prepare the run.
+        """Prepare to send an input to a topic.
 
-        `separator` is the key separator that every line should have. `start` is the unit and the number
-        of the first item to send, as `--from-line` or `--from-object` gave it.
+        `separator` is the key separator that every line should have. `start` says where in the input to
+        begin, such as ("line", 7) for `--from-line 7`, or ("object", 3) for `--from-object 3`.
         """
         self._producer = producer
         self._writer = writer
@@ -105,8 +105,8 @@ class ProduceRun:
 
         Raises:
             CommandFailed: A line is not a valid record, or records were not stored.
-            Interrupted: The user sent SIGINT or SIGTERM, or closed the report's pipe.
-            BrokenPipeError: The report's pipe was closed after the input had ended.
+            ProduceInterrupted: The user sent SIGINT or SIGTERM, or closed the output pipe.
+            BrokenPipeError: The output pipe was closed after the input had ended.
             ClientError: The producer failed.
         """
         # Hundreds of thousands of records may await acknowledgement, and none is garbage. Scanning
@@ -138,7 +138,7 @@ class ProduceRun:
             raise CommandFailed(why + self.describe_outcome())
 
     async def _send_input(self, source: AsyncIterator[list[bytes]]) -> None:
-        """Send lines until the input ends or `_deliveries.stop` is called."""
+        """Send lines until the input ends, or until a signal or a failed delivery stops the reading."""
         loop = asyncio.get_running_loop()
         try:
             async with asyncio.timeout(None) as reading:
@@ -174,7 +174,7 @@ class ProduceRun:
     async def _wait_for_acknowledgements(self) -> None:
         """Wait until the sent records are acknowledged.
 
-        Raises Interrupted if a second signal ends the wait, or ClientError.
+        Raises ProduceInterrupted if a second signal ends the wait, or ClientError.
         """
         waits = [
             asyncio.ensure_future(self._producer.flush()),
@@ -203,7 +203,10 @@ class ProduceRun:
         waits[0].result()
 
     def describe_outcome(self) -> str:
-        """Describe how many records are stored or failed, and where to resume. Flush first."""
+        """Describe how many records were stored or failed, and at which line the user can resume.
+
+        Call this only after the producer has been flushed.
+        """
         sent = self._deliveries
         records = self._progress.records - sent.failed_count
         text = f"{format_count(records, 'record')} {'is' if records == 1 else 'are'} stored"
@@ -240,7 +243,10 @@ class ProduceRun:
         return f"{text}{perhaps}; the first, of {unit} {sent.first_failed_line}: {sent.first_error}"
 
     async def _send_paced(self, lines: list[bytes]) -> None:
-        """Send the lines. If this raises LineUnreadable, `_last_line_number` is the line before the bad one."""
+        """Send the lines as records, waiting for the rate limit and for room in the producer's buffer.
+
+        If this raises LineUnreadable, `_last_line_number` is the line before the bad one.
+        """
         sent = 0
         while sent < len(lines):
             upto = len(lines)
@@ -252,7 +258,10 @@ class ProduceRun:
                 await self._producer.room()
 
     def _send_while_room(self, lines: Iterator[bytes]) -> int:
-        """Send lines while the producer has room, and return how many. Raises LineUnreadable."""
+        """Send lines until the producer's buffer is full, and return how many lines were consumed.
+
+        Raises LineUnreadable.
+        """
         send = self._writer.send_nowait
         parse = self._parse
         delivery = self._deliveries.callback_for_line

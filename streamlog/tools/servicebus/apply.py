@@ -39,7 +39,10 @@ _UNCHANGEABLE_ADVICE: Final = (
 
 
 class ServiceBusChange(NamedTuple):
-    """An entity or rule to "create", or a rule to "remove". A rule's `entity` is its subscription."""
+    """One change to make: "create" a Service Bus queue, topic, subscription or rule, or "remove" a rule.
+
+    For a rule, `entity` is the subscription to which the rule belongs.
+    """
 
     verb: str
     kind: str
@@ -49,19 +52,25 @@ class ServiceBusChange(NamedTuple):
 
     @property
     def label(self) -> str:
-        """The entity or the rule as the command's output names it."""
+        """The name of the changed entity or rule for the command's output, such as "queue 'orders'"."""
         if self.rule is None:
             return f"{self.kind} {self.entity!r}"
         return f"{'old ' * (self.verb == 'remove')}rule {self.rule!r} of {self.entity!r}"
 
 
 async def apply(admin: Admin, config: ServiceBusConfig) -> None:
-    """Make the cluster match a file. Raises CommandFailed and ClientError."""
+    """Create the Service Bus entities and rules of `config`, and remove its subscriptions' other rules.
+
+    Raises CommandFailed and ClientError.
+    """
     await carry_out(admin, await changes_for(admin, config))
 
 
 async def changes_for(admin: Admin, config: ServiceBusConfig) -> list[ServiceBusChange]:
-    """Return the changes in a safe order. Raises CommandFailed if any of them is impossible."""
+    """Return the changes that make the cluster match a Service Bus configuration, in a safe order.
+
+    Raises CommandFailed if any of them is impossible.
+    """
     queues = {each.name: each for each in await admin.list_messaging_queues(vhost=DEFAULT_VHOST)}
     exchanges = {each.name: each for each in await admin.list_exchanges(vhost=DEFAULT_VHOST)}
     changes = await _rule_changes(admin, config)
@@ -151,9 +160,10 @@ async def _missing_permissions(admin: Admin, changes: list[ServiceBusChange]) ->
 
 
 def _required_actions(change: ServiceBusChange) -> list[tuple[str, str]]:
-    """Return the actions that a change needs permission for, each with its queue or exchange.
+    """Return the actions that the user must be allowed for a change, each with its queue or exchange.
 
-    A queue moves its dead letters with its creator's permissions.
+    That includes sending to a dead-letter queue, because a queue moves its dead letters with its
+    creator's permissions.
     """
     name = change.entity
     if change.kind == "rule":

@@ -51,7 +51,10 @@ _QUEUE_PROPERTIES: Final = (
 
 @dataclass
 class ServiceBusConfig:
-    """The Service Bus entities of a file, under their names in the messaging core."""
+    """The Service Bus topics, queues, subscriptions and rules that an emulator's Config.json defines.
+
+    They are held under the names of the exchanges and queues that implement them.
+    """
 
     topics: list[str] = field(default_factory=list)
     queues: dict[str, Table] = field(default_factory=dict)
@@ -63,7 +66,7 @@ class ServiceBusConfig:
 
 
 def parse_config(document: object, *, ignore_unsupported: bool = False) -> ServiceBusConfig:
-    """Return the entities in a file's JSON value. Raises CommandFailed with all its problems."""
+    """Convert a parsed Config.json to a `ServiceBusConfig`. Raises CommandFailed with all problems."""
     reader = _Reader()
     reader.read(document)
     if reader.config.unsupported and not ignore_unsupported:
@@ -124,7 +127,10 @@ class _Reader:
     def _named_items(
         self, parent: ConfigSection, kind: str, *keys: str
     ) -> Iterator[tuple[str, ConfigSection]]:
-        """Yield the items of a list such as Queues, and check their names."""
+        """Yield the name and the JSON object of each entry in a list such as "Queues".
+
+        An invalid or repeated name is recorded as a problem.
+        """
         within = "" if kind in ("queue", "topic") else f" of {parent.label}"
         seen = set()
         for number, raw_item in enumerate(parent.get(f"{kind.title()}s", list, []), 1):

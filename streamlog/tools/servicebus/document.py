@@ -36,7 +36,7 @@ _TYPE_NAMES: Final = {
 
 
 def load_document(file: Path) -> Any:
-    """Return the value in a file, or in the standard input for `-`. Raises CommandFailed."""
+    """Read and parse a JSON file, or standard input for `-`. Raises CommandFailed."""
     try:
         if is_input := str(file) == "-":
             return read_document(read_stream(sys.stdin.buffer, bytes_max=FILE_BYTES_MAX))
@@ -46,7 +46,7 @@ def load_document(file: Path) -> Any:
 
 
 def read_document(content: bytes) -> Any:
-    """Return the value in a file's content. Raises UnusableFile."""
+    """Parse JSON that may have comments and trailing commas. Raises UnusableFile."""
     text = decode_text(content)
     for pattern in (_COMMENT, _TRAILING_COMMA):  # Spaces keep the positions of errors right.
         text = pattern.sub(lambda found: found[1] or re.sub(".", " ", found[0]), text)
@@ -73,7 +73,10 @@ def _dict_without_duplicates(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
 
 
 class ConfigSection:
-    """An object in the file. A wrong value is added to `problems` and then counts as absent."""
+    """A JSON object in the emulator's Config.json, with typed access to its fields.
+
+    An invalid value is added to the list `problems`, and is then treated as absent.
+    """
 
     def __init__(
         self, label: str, raw_value: object, keys: Iterable[str], problems: list[str]
@@ -94,11 +97,11 @@ class ConfigSection:
                 self.add_problem(f"{key!r} is not known here; {advice}")
 
     def add_problem(self, why: str) -> None:
-        """Record a problem of this object."""
+        """Record why this part of the configuration file is invalid."""
         self._problems.append(f"{self.label}: {why}")
 
     def get(self, key: str, kind: type, default: Any = None) -> Any:
-        """Return a value of this type, or the default if the value is absent, null or empty text."""
+        """Return the field `key` as the type `kind`, or `default` if it is absent, null or ""."""
         if (value := self._values.get(key)) in (None, ""):
             return default
         if kind in (bool, int) and (
@@ -111,11 +114,14 @@ class ConfigSection:
         return default
 
     def section(self, key: str, keys: Iterable[str]) -> ConfigSection:
-        """Return an inner object, which may have these keys."""
+        """Return the nested JSON object under `key`, in which only `keys` are allowed."""
         return ConfigSection(self.label, self.get(key, dict, {}), keys, self._problems)
 
     def duration_ms(self, key: str, default: int) -> int:
-        """Return a positive duration."""
+        """Parse the field `key` as a positive duration, such as "PT30S", and return milliseconds.
+
+        Return `default` if the field is absent or invalid.
+        """
         if (value := self._values.get(key)) in (None, ""):
             return default
         for pattern in _DURATION_PATTERNS:

@@ -246,7 +246,7 @@ class ClusterPool:
         shutil.rmtree(node.data_directories[0], ignore_errors=True)
 
     def _reserve_ports(self) -> int:
-        """Return the first port of a block that no other pytest process will choose.
+        """Reserve a block of ports that no other pytest process will choose, and return its first port.
 
         A node binds its ports only a second later. Meanwhile another process, such as a worker of
         pytest-xdist, could find the same ports free. So blocks are aligned, and each is claimed by
@@ -287,7 +287,7 @@ def _delete_data(admin: Admin) -> None:
 
 
 def _node_variables() -> dict[str, str]:
-    """Return the variables from which a node that started now would take its settings."""
+    """Return the STREAMLOG_* environment variables, from which a new node would take its settings."""
     return {name: value for name, value in os.environ.items() if name.startswith("STREAMLOG_")}
 
 

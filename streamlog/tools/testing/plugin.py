@@ -60,7 +60,10 @@ def streamlog_session_cluster(
 def _provide_cluster(
     supply: ClusterPool, request: pytest.FixtureRequest, *, is_isolated: bool
 ) -> Iterator[StreamlogCluster]:
-    """Yield a cluster, and point the environment at it instead of at the developer's own one."""
+    """Yield a test cluster, and set the environment variables so that clients connect to it.
+
+    Variables that configure clients for the developer's own cluster are removed meanwhile.
+    """
     from streamlog.model.command_failure import CommandFailed
     from streamlog.tools.testing.cluster import BOOTSTRAP_VARIABLE, CLIENT_VARIABLES
 

@@ -14,7 +14,7 @@ from streamlog.tools.console.visit import PageHandlers, PageVisit, RequestFields
 
 
 async def user_list(visit: PageVisit) -> Response:
-    """List the users, including OpenID users and `*` if they have a role or a quota."""
+    """Show the users. OpenID users and the wildcard user `*` appear if they have a role or a quota."""
     by_user: dict[str, dict[str, list[AccessEntry]]] = defaultdict(lambda: defaultdict(list))
     for entry in await visit.admin.describe_access():
         if isinstance(entry, User | RoleMember | ApiKey | Quota):
@@ -25,7 +25,7 @@ async def user_list(visit: PageVisit) -> Response:
 
 
 async def acl_list(visit: PageVisit) -> Response:
-    """List the ACLs. If the query names a `user`, also show its permissions on one resource."""
+    """Show the ACLs. If the URL names a `user`, also show what that user may do with one resource."""
     query = visit.query
     entries = [each for each in await visit.admin.describe_access() if isinstance(each, Acl)]
     decisions = None
@@ -83,7 +83,10 @@ async def add_acl(visit: PageVisit) -> Response:
 
 
 async def remove_entry(visit: PageVisit) -> Response:
-    """Remove the entry that the form names. The node refuses a change that locks the visitor out."""
+    """Delete the user, role membership, API key, quota or ACL that the form names.
+
+    The node refuses a deletion that would lock the visitor out.
+    """
     key = visit.form["entry"]
     found = [each for each in await visit.admin.describe_access() if each.key == key]
     if not found:
@@ -99,7 +102,7 @@ def _parse_resource_type(fields: RequestFields) -> ResourceType:
 
 
 def _redirect_with_summary(visit: PageVisit, change: AccessChange) -> Response:
-    """Redirect to the page, with a message that lists the added and removed entries."""
+    """Redirect back to the current page, with a message that lists what was added and removed."""
     sentences = [
         f"{verb}: {'; '.join(map(str, entries))}."
         for verb, entries in (

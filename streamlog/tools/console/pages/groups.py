@@ -70,10 +70,9 @@ async def show_group(visit: PageVisit) -> Response:
 
 
 async def preview_reset(visit: PageVisit) -> Response:
-    """Show the reset form, and a preview of the changes if the query has `to`.
+    """Show the form that resets a group's offsets, with a preview if the URL has a target in `to`.
 
-    The form carries the previewed offsets, so the reset applies exactly those even if the logs
-    grow.
+    The form carries the previewed offsets, so the reset applies exactly those even if the logs grow.
     """
     group = await visit.admin.describe_group(visit.query["group"], lag=False)
     changes = None
@@ -108,7 +107,10 @@ async def reset_offsets(visit: PageVisit) -> Response:
 async def _read_held_record(
     visit: PageVisit, stall: GroupStall
 ) -> ConsoleSurvey[DecodedRecord | None] | None:
-    """Read the first record that a member holds unfinished, unless it holds none or a whole batch."""
+    """Read, in the background, the record that a member of a stalled group is still processing.
+
+    Return None if no member reports such a record, or if the first one reports a whole batch.
+    """
     if not stall.holdings or not stall.holdings[0].is_one_record:
         return None
     held = stall.holdings[0].records

@@ -76,7 +76,7 @@ async def create_queue(visit: PageVisit) -> Response:
 
 
 async def purge_queue(visit: PageVisit) -> Response:
-    """Drop the ready messages. The visitor must have typed the queue's name."""
+    """Delete a queue's ready messages. The visitor must have typed its name to confirm."""
     name = _confirmed_name(visit, QUEUE)
     vhost = _vhost(visit.query)
     dropped = format_count(await visit.admin.purge_messaging_queue(name, vhost=vhost), "message")
@@ -132,7 +132,10 @@ async def delete_exchange(visit: PageVisit) -> Response:
 
 
 async def bind(visit: PageVisit) -> Response:
-    """Bind a destination to the page's exchange, or that exchange to a topic."""
+    """Create the binding that the form describes for the page's exchange.
+
+    It leads from the exchange to a destination, or from a topic to the exchange.
+    """
     form = visit.form
     name = visit.query[EXCHANGE]
     vhost = _vhost(visit.query)
@@ -179,7 +182,7 @@ async def connection_list(visit: PageVisit) -> Response:
 
 
 async def close_connection(visit: PageVisit) -> Response:
-    """Close a connection."""
+    """Close the client connection that the form names."""
     was_open = await visit.admin.close_connection(visit.form["id"])
     return visit.redirect_with_message(
         f"The connection {'was' if was_open else 'had already'} closed.", visit.path
@@ -212,7 +215,7 @@ def _parse_form_arguments(visit: PageVisit) -> dict[str, Any]:
 
 
 def _first_or_not_found(visit: PageVisit, kind: str, found: Sequence[T]) -> T:
-    """Return the queue or exchange that the query names, or raise a ClientError if none was found."""
+    """Return the queue or exchange that a lookup found, or raise a "not found" ClientError."""
     if not found:
         vhost = _vhost(visit.query)
         name = visit.query[kind]
@@ -224,7 +227,10 @@ def _first_or_not_found(visit: PageVisit, kind: str, found: Sequence[T]) -> T:
 
 
 def _confirmed_name(visit: PageVisit, kind: str) -> str:
-    """Return the name of the queue or exchange. Raises ValueError unless the visitor has typed it."""
+    """Return the name of the page's queue or exchange, once the visitor has typed it to confirm.
+
+    Raises ValueError if the form's field `confirm` has another text.
+    """
     if visit.form["confirm"].strip() != (name := visit.query[kind]).strip():
         raise ValueError(f"type {name} to confirm; nothing was changed")
     return name

@@ -17,14 +17,14 @@ PAYLOAD_BYTES: Final = 16 << 10
 
 
 async def overview(visit: PageVisit) -> Response:
-    """Show the totals, and the bindings between MQTT and topics."""
+    """Show MQTT's usage totals, and the bindings between MQTT topics and streamlog topics."""
     usage = await visit.admin.describe_mqtt()
     bindings = await visit.admin.list_mqtt_bindings()
     return visit.page("mqtt_bindings.html", usage=usage, bindings=visit.paged(bindings))
 
 
 async def bind(visit: PageVisit) -> Response:
-    """Create a binding from an MQTT topic filter to a topic, or from a topic to MQTT."""
+    """Create a binding that forwards MQTT messages to a streamlog topic, or its records to MQTT."""
     is_new = await visit.admin.bind_mqtt(**_binding_from_form(visit))
     return visit.redirect_with_message(
         f"The binding {'was created' if is_new else 'exists already'}.", visit.path
@@ -46,7 +46,7 @@ def _binding_from_form(visit: PageVisit) -> dict[str, Any]:
 
 
 async def session_list(visit: PageVisit) -> Response:
-    """List sessions. A search for one client id also shows all its subscriptions."""
+    """Show the MQTT sessions. A search for one client id also shows that client's subscriptions."""
     found = await visit.admin.list_mqtt_sessions(
         user=visit.query["user"] or None,
         client_id=visit.query["client"] or None,
@@ -57,7 +57,7 @@ async def session_list(visit: PageVisit) -> Response:
 
 
 async def delete_session(visit: PageVisit) -> Response:
-    """Delete a session."""
+    """Delete the MQTT session that the form names."""
     form = visit.form
     existed = await visit.admin.delete_mqtt_session(
         form["client"], user=form["user"], vhost=form["vhost"]

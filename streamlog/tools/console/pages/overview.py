@@ -16,7 +16,10 @@ GROUPS_SHOWN: Final = 5
 
 
 async def overview(visit: PageVisit) -> Response:
-    """Show the overview. Each part has its own background query, so a slow one blocks no other."""
+    """Show the start page, with the doctor's findings, the traffic, the nodes and the consumer lag.
+
+    Each section has its own background query, so a slow one does not delay the others.
+    """
     cluster = await visit.survey("cluster", visit.admin.describe_cluster)
     # The nodes are part of the survey's key, so a cached "Healthy" never appears beside a dead node.
     nodes = cluster.value and cluster.value.nodes

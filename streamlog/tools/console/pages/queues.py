@@ -41,7 +41,7 @@ FORM_SETTINGS: Final = ("lease.ms", "max.deliveries", "order")
 
 
 async def queue_list(visit: PageVisit) -> Response:
-    """List the queues, with their number of dead letters if the user may read those."""
+    """Show the queues, each with its number of dead letters if the user may read them."""
     queues = visit.paged(
         visit.filter_by_search(await visit.admin.list_queues(), lambda queue: queue.name)
     )
@@ -68,7 +68,7 @@ async def queue_list(visit: PageVisit) -> Response:
 
 
 async def create_queue(visit: PageVisit) -> Response:
-    """Create a queue. Without a topic in the form, it gets a topic of its own name."""
+    """Create a queue. If the form names no topic, also create a topic with the queue's name."""
     form = visit.form
     name = form["name"].strip()
     named_topic = form["topic"].strip()
@@ -84,7 +84,7 @@ async def create_queue(visit: PageVisit) -> Response:
 
 
 async def show_queue(visit: PageVisit) -> Response:
-    """Show one queue, with its oldest dead letters whose error contains the query's `error`."""
+    """Show one queue and its oldest dead letters, which the URL's `error` filters by error text."""
     name = visit.query["queue"]
     error = visit.query["error"]
     queue = await visit.admin.describe_queue(name)
@@ -156,7 +156,7 @@ async def purge(visit: PageVisit) -> Response:
 
 
 async def redrive(visit: PageVisit) -> Response:
-    """Redrive the dead letter with the form's `id`, or the oldest `count` that match the filter."""
+    """Retry the dead letter with the form's `id`, or the oldest `count` that match the error filter."""
     name = visit.query["queue"]
     error = visit.query["error"]
     form = visit.form
@@ -182,12 +182,12 @@ async def _count_dead_letters(visit: PageVisit, name: str, where: DeadLetterFilt
 
 
 def _without_contents(letter: DeadLetter) -> DeadLetter:
-    """Drop a dead letter's contents, because the result of a background query stays in memory."""
+    """Return a dead letter without its key, value and headers, so that caching it takes little memory."""
     return replace(letter, key=None, value=None, headers=())
 
 
 def _readable_settings(changed: Mapping[str, str]) -> dict[str, str]:
-    """Return all settings of a queue as people read them."""
+    """Return all settings of a queue, including the defaults, formatted with units for display."""
     defaults = {key: each.format(each.default) for key, each in QUEUE_SETTINGS.items()}
     return {
         key: format_for_display(QUEUE_SETTINGS, key, text)

@@ -28,9 +28,9 @@ PRODUCE_TIMEOUT_MS: Final = 10_000
 
 
 async def browse(visit: PageVisit) -> Response:
-    """Show one page of records, newest first, or oldest first if the query has `from`.
+    """Show one page of a topic's records, newest first, or oldest first if the URL has `from`.
 
-    The query's `cursor` names the offsets that the previous page left unsearched.
+    The URL's `cursor` refers to the offsets that the previous page left unsearched.
     """
     top = await topic_heading_values(visit)
     query = visit.query
@@ -65,9 +65,10 @@ async def browse(visit: PageVisit) -> Response:
 
 
 async def tail(visit: PageVisit) -> Response:
-    """Show the newest page of the records that arrived since `cursor`, and count the skipped ones.
+    """Show the newest records that arrived since the browser's last poll, for the live view.
 
-    The browser polls once per second, so its traffic is bounded however fast the topic is written.
+    At most one page is shown, and the rest are only counted. The browser polls once per second, so its
+    traffic is bounded however fast the topic is written.
     """
     topic = await visit.admin.describe_topic(visit.query["topic"])
     bounds = await readable_bounds(
@@ -156,7 +157,7 @@ def _selected_partitions(visit: PageVisit, topic: TopicDescription) -> list[Topi
 async def _offsets_to_search(
     visit: PageVisit, topic: TopicDescription
 ) -> tuple[RemainingOffsets, bool]:
-    """Return the offsets to search, and whether an open transaction holds further ones back."""
+    """Return the offset ranges to search, and whether an open transaction hides later records."""
     whole = await bounds_of(visit.admin, _selected_partitions(visit, topic))
     bounds = await readable_bounds(visit.admin, whole)
     starts = {}

@@ -30,7 +30,7 @@ FORMATS: Final = {"AVRO": "Avro", "PROTOBUF": "Protobuf", "JSON": "JSON Schema"}
 
 @dataclass(slots=True)
 class SubjectDetails:
-    """The format and configuration of a subject, for the list of subjects. An unknown one is None."""
+    """A subject's schema format and configuration, for the subject list. Each is None if unreadable."""
 
     format: str | None = None
     config: SubjectConfig | None = None
@@ -46,7 +46,7 @@ async def subject_list(visit: PageVisit) -> Response:
 
 
 async def topic_subjects(visit: PageVisit) -> Response:
-    """List the subjects that serializers name after a topic, with or without a record's name."""
+    """Show the schema subjects that belong to a topic: TOPIC-key, TOPIC-value and TOPIC-RECORD."""
     top = await topic_heading_values(visit)
     listed, unavailable = await _list_subjects(visit.admin, f"{top['topic'].name}-")
     own = [each for each in listed if _is_subject_of_topic(each.subject, top["topic"].name)]
@@ -56,7 +56,10 @@ async def topic_subjects(visit: PageVisit) -> Response:
 
 
 async def redirect_to_schema_id(visit: PageVisit) -> Response:
-    """Redirect to a version that has the schema `id`. Subjects of the query's `topic` come first."""
+    """Redirect to the page of a subject version that uses the schema with the URL's `id`.
+
+    Subjects that belong to the URL's `topic` are preferred.
+    """
     schema_id = visit.query.number("id", 1, ID_AND_VERSION_MAX)
     if schema_id is None:
         raise ValueError("the address lacks the id of a schema")
@@ -109,7 +112,7 @@ async def compare_versions(visit: PageVisit) -> Response:
 
 
 async def _list_subjects(admin: Admin, prefix: str = "") -> tuple[list[SubjectVersion], str]:
-    """Return the subjects, or the reason why this cluster cannot have any."""
+    """Return the subjects and "", or no subjects and the reason why the cluster has no registry."""
     try:
         return await admin.list_subjects(prefix), ""
     except ClientError as error:
@@ -149,7 +152,7 @@ async def _subject_list_values(
 
 
 async def _subject_heading_values(visit: PageVisit) -> dict[str, Any]:
-    """Return the values for the heading that the pages of a subject share. Raises SchemaUnknown."""
+    """Return the template variables for the header of a subject's pages. Raises SchemaUnknown."""
     name = visit.query["subject"]
     versions = await visit.admin.list_subject_versions(name, include_deleted=True)
     return {
@@ -166,7 +169,7 @@ async def _fetch_version(visit: PageVisit, number: int) -> RegisteredSchema:
 
 
 async def _render_in_thread(visit: PageVisit, template: str, **values: object) -> Response:
-    """Render in a thread, because a schema may have thousands of lines."""
+    """Render a page's template in a thread, because a schema may have thousands of lines."""
     return await asyncio.to_thread(
         visit.page, template, **values, formats=FORMATS, lines_max=schema_text.LINES_MAX
     )

@@ -66,7 +66,7 @@ async def create_topic(visit: PageVisit) -> Response:
 
 
 async def topic_heading_values(visit: PageVisit) -> dict[str, Any]:
-    """Return the values for the heading that all pages of a topic share. Raises TopicUnknown."""
+    """Return the template variables for the header of a topic's pages. Raises TopicUnknown."""
     topic = await visit.admin.describe_topic(visit.query["topic"])
     config = {
         each.key: format_for_display(TOPIC_SETTINGS, each.key, each.value) for each in topic.config
@@ -75,9 +75,9 @@ async def topic_heading_values(visit: PageVisit) -> dict[str, Any]:
 
 
 async def topic_size_and_rate(visit: PageVisit) -> dict[str, Any]:
-    """Return the topic's size and rate, for the heading of its pages.
+    """Return the template variables with the topic's size and throughput, for its pages' header.
 
-    Call this last, so that the page's other requests do not wait behind these surveys.
+    Call this last, so that the page's other requests do not wait behind these cluster-wide queries.
     """
     name = visit.query["topic"]
     rates, storage = await asyncio.gather(
@@ -160,7 +160,10 @@ async def show_settings(visit: PageVisit) -> Response:
 
 
 async def alter_settings(visit: PageVisit) -> Response:
-    """Send only the settings that the visitor changed, because others may have changed the rest."""
+    """Save the topic settings that the visitor edited in the form.
+
+    Unedited settings are not sent, because someone else may have changed them meanwhile.
+    """
     form = visit.form
     name = visit.query["topic"]
     keys = [field.removeprefix("was:") for field in form if field.startswith("was:")]

@@ -1,5 +1,11 @@
 """Decides what is wrong with a cluster, by a table of checks that are pure functions of `ClusterFacts`.
 
+- `nodes`, `hosts`, `partitions` and `security` check the nodes, their replicas and their certificates.
+- `compaction`, `tiers`, `transactions`, `schemas` and `restores` check those features of topics.
+- `groups` and `queues` check consumer groups and native queues.
+- `messaging` checks exchanges, their queues and connections, and `mqtt` checks MQTT's sessions.
+- `gaps` reports what the doctor could not inspect.
+
 To add a check, write its function in this package, and add a row to `CHECKS` and to the table in
 docs/reference/doctor.md. Each command that it prints, also inside a sentence, needs a test that runs
 the command and asserts its effect. Mark that test with `@proves("check_name", "group reset")` from
@@ -37,7 +43,10 @@ FINDINGS_PER_CHECK_MAX: Final = 5
 
 @dataclass(frozen=True, slots=True)
 class Check:
-    """One check of the doctor. Each has a row in the table in docs/reference/doctor.md."""
+    """One of the doctor's checks: a function that finds a problem, with its severity and impact.
+
+    Each check has a row in the table in docs/reference/doctor.md.
+    """
 
     severity: Severity
     find: Callable[[ClusterFacts], Iterable[Symptom]]

@@ -44,7 +44,7 @@ _DEFAULT_FAILURE_ADVICE: Final = "Check the node's disk, and search its log for 
 def _replicas_in_state(
     facts: ClusterFacts, state: ReplicaCleaningState
 ) -> list[tuple[ReplicaDescription, ReplicaCleaning]]:
-    """Return the replicas that are in this state, beginning with the one that has waited longest."""
+    """Return the replicas whose log cleaning is in this state, the longest overdue first."""
     found = [(r, r.cleaning) for r in facts.replicas if r.cleaning and cleaning_state(r) is state]
     return sorted(found, key=lambda each: -max(each[1].due_ms, each[1].postponed_ms))
 
@@ -71,7 +71,7 @@ def _cleaning_advice(node_id: int, cleaning: ReplicaCleaning) -> str:
 
 
 def compaction_blocks_readers(facts: ClusterFacts) -> Iterator[Symptom]:
-    """Find the leaders that refuse readers of older records until they have compacted further."""
+    """Find the leaders that refuse reads of older records because their compaction is too far behind."""
     for replica, cleaning in _replicas_in_state(facts, ReplicaCleaningState.BLOCKS_READERS):
         failure = f", and its cleaner fails: {cleaning.failure}" if cleaning.failure else ""
         remedy = _cleaning_advice(replica.node_id, cleaning)
@@ -118,7 +118,7 @@ def cleaner_behind(facts: ClusterFacts) -> Iterator[Symptom]:
 
 
 def compaction_postponed(facts: ClusterFacts) -> Iterator[Symptom]:
-    """Find the partitions whose leader has long been unable to order a compaction."""
+    """Find the partitions whose leader has long had to postpone starting a compaction."""
     for replica, cleaning in _replicas_in_state(facts, ReplicaCleaningState.POSTPONED):
         holders = (
             queues_holding_retention(replica.topic, facts.queues)

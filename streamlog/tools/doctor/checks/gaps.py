@@ -66,7 +66,7 @@ def _not_permitted_text(denied: list[SurveyGap]) -> str:
 
 
 def not_checked(facts: ClusterFacts) -> Iterator[Symptom]:
-    """Report failed requests, except those that `node_silent` already covers."""
+    """Report the doctor's failed requests, except those to nodes that `node_silent` reports."""
     silent = {node.address for node in facts.nodes if facts.health.get(node.node_id) is None}
     if failed := [
         gap

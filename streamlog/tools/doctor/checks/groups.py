@@ -109,8 +109,9 @@ def group_near_retention(facts: ClusterFacts) -> Iterator[Symptom]:
 def _retention_risk(
     facts: ClusterFacts, partition: GroupPartitionLag, config: TopicConfig
 ) -> tuple[str, str, str] | None:
-    """Return the unread amount, the retention and a sufficient setting, or None if there is no
-    risk.
+    """Return texts for a warning if a group's lag is close to the topic's retention, or else None.
+
+    The texts are the lag, the retention limit, and a setting that would be large enough.
     """
     lag_ms = _lag_ms(partition)
     if 0 < RETENTION_SHARE_MAX * config.effective_retention_ms < lag_ms:
@@ -134,7 +135,10 @@ def _retention_risk(
 
 
 def _unread_bytes(partition: GroupPartitionLag, replica: ReplicaDescription) -> int:
-    """Estimate the size of the lag. A compacted range has far fewer bytes per offset than the rest."""
+    """Estimate how many bytes of a partition a consumer group has not read yet.
+
+    The compacted range is estimated separately, because it has far fewer bytes per offset than the rest.
+    """
     start = partition.start_offset or 0
     end = partition.end_offset or 0
     parts = [(start, end, replica.size_bytes + (replica.tier.remote_bytes if replica.tier else 0))]
@@ -205,7 +209,7 @@ def group_without_members(facts: ClusterFacts) -> Iterator[Symptom]:
 
 
 def group_problem(facts: ClusterFacts) -> Iterator[Symptom]:
-    """Report the coordinator's findings, except those that `group_stuck` already covers."""
+    """Report the problems that coordinators see in their groups, unless `group_stuck` reports them."""
     for group in _groups_by_lag(facts):
         stall = find_stall(group, facts.now_ms)
         stuck = stall.member_ids if stall.cause or stall.partitions else ()

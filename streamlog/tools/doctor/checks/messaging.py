@@ -22,7 +22,10 @@ CATALOG_PERCENT_MAX: Final = 80
 
 
 def queue_without_host(facts: ClusterFacts) -> Iterator[Symptom]:
-    """Find the queues that no node runs, including those of topic sources and delayed exchanges."""
+    """Find the broker queues that no node is running.
+
+    This includes the internal queues behind delayed exchanges and behind bindings from topics.
+    """
     by_cause: dict[str, list[str]] = {}
     for label, why, _ in _objects_with_problem(facts, "no_host"):
         by_cause.setdefault(why, []).append(label)
@@ -35,7 +38,7 @@ def queue_without_host(facts: ClusterFacts) -> Iterator[Symptom]:
 
 
 def messages_without_consumers(facts: ClusterFacts) -> Iterator[Symptom]:
-    """Find old messages that nobody consumes, except in queues that are meant to let them expire."""
+    """Find the queues with old messages and no consumers, unless they have a TTL or an expiry."""
     for queue, age_ms in _queues_with_old_messages(facts):
         expires = queue.arguments.keys() & {"x-message-ttl", "x-expires"}
         if not queue.ready or queue.consumers or queue.unacknowledged or expires:
@@ -112,7 +115,7 @@ def bound_topic_missing(facts: ClusterFacts) -> Iterator[Symptom]:
 
 
 def binding_key_mistaken(facts: ClusterFacts) -> Iterator[Symptom]:
-    """Find the binding keys and record keys that are written with MQTT's slashes or NATS's `>`."""
+    """Find binding keys and record keys that use MQTT's `/` or NATS's `>` in place of AMQP's syntax."""
     for each in facts.messaging.topic_bindings:
         if not (why := each.problems.get("mistaken_key")):
             continue
@@ -143,7 +146,7 @@ def owner_lacks_permission(facts: ClusterFacts) -> Iterator[Symptom]:
 
 
 def messages_not_forwarded(facts: ClusterFacts) -> Iterator[Symptom]:
-    """Find dead letters, delayed messages and records that their destinations do not take."""
+    """Find dead letters, delayed messages and topic records that cannot be forwarded to their queues."""
     for label, why, _ in _objects_with_problem(facts, "not_forwarded"):
         yield Symptom(
             f"{label}: {why}",
@@ -153,7 +156,7 @@ def messages_not_forwarded(facts: ClusterFacts) -> Iterator[Symptom]:
 
 
 def subscriber_behind(facts: ClusterFacts) -> Iterator[Symptom]:
-    """Find the subscriptions of STOMP and JMS clients that have used up half of their memory."""
+    """Find the STOMP and JMS subscriptions whose backlog has reached half of its memory limit."""
     for queue in facts.messaging.queues:
         if why := queue.problems.get("subscriber_behind"):
             yield Symptom(
@@ -179,7 +182,7 @@ def connections_blocked(facts: ClusterFacts) -> Iterator[Symptom]:
 
 
 def messaging_near_limit(facts: ClusterFacts) -> Iterator[Symptom]:
-    """Report that the catalog of definitions is nearly full."""
+    """Report that the cluster is close to its limit on exchanges, queues and bindings."""
     if (usage := facts.messaging.usage) is None:
         return
     for used, limit, what in (
@@ -200,7 +203,7 @@ def messaging_near_limit(facts: ClusterFacts) -> Iterator[Symptom]:
 
 
 def _queues_with_old_messages(facts: ClusterFacts) -> list[tuple[MessagingQueue, int]]:
-    """Return stored queues with the age of their oldest message, which their native queues know."""
+    """Return the broker queues that have an old message, each with that age in ms, oldest first."""
     ages = {e.name: e.oldest_age_ms for e in facts.queues if e.oldest_age_ms >= UNATTENDED_MS}
     found = [(each, ages[each.topic]) for each in facts.messaging.queues if each.topic in ages]
     return sorted(found, key=lambda each: -each[1])
@@ -209,7 +212,10 @@ def _queues_with_old_messages(facts: ClusterFacts) -> list[tuple[MessagingQueue,
 def _objects_with_problem(
     facts: ClusterFacts, kind: str
 ) -> list[tuple[str, str, Exchange | MessagingQueue | MessagingBinding]]:
-    """Return the label, the explanation and the object for each thing with this kind of problem."""
+    """Return the queues, exchanges and bindings that report this kind of problem.
+
+    Each comes as (its name for messages, the problem's explanation, its description).
+    """
     labelled: list[tuple[str, Exchange | MessagingQueue | MessagingBinding]] = [
         *((_label("queue", each), each) for each in facts.messaging.queues if each.problems),
         *((_label("exchange", each), each) for each in facts.messaging.exchanges if each.problems),

@@ -13,7 +13,7 @@ USED_PERCENT_MAX: Final = 80
 
 
 def mqtt_sessions_full(facts: ClusterFacts) -> Iterator[Symptom]:
-    """Find the sessions that are full, or soon will be."""
+    """Find the MQTT sessions whose backlog of messages is at or near its limit."""
     if sessions := sorted(facts.messaging.full_sessions, key=lambda each: -each.dropped):
         names = join_first_names([repr(each.client_id) for each in sessions])
         dropped = format_count(sum(each.dropped for each in sessions), "message")
@@ -28,7 +28,7 @@ def mqtt_sessions_full(facts: ClusterFacts) -> Iterator[Symptom]:
 
 
 def mqtt_not_forwarded(facts: ClusterFacts) -> Iterator[Symptom]:
-    """Find the QoS 2 messages and wills that a bound topic or queue does not take."""
+    """Find the QoS 2 messages and wills that cannot be forwarded to a bound topic or queue."""
     for why in facts.messaging.mqtt.problems if facts.messaging.mqtt else ():
         yield Symptom(
             why,

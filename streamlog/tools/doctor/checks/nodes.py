@@ -37,7 +37,7 @@ def active_nodes(facts: ClusterFacts) -> list[int]:
 
 
 def one_per_host(facts: ClusterFacts, node_ids: Iterable[int]) -> list[int]:
-    """Return the first of these nodes on each host."""
+    """Filter node ids so that only the first node of each host machine remains."""
     hosts = {node.node_id: node.host for node in facts.nodes if node.host}
     first: dict[str | int, int] = {}
     for node_id in node_ids:
@@ -48,7 +48,7 @@ def one_per_host(facts: ClusterFacts, node_ids: Iterable[int]) -> list[int]:
 def _hosts_where_all_nodes(
     facts: ClusterFacts, applies: Callable[[NodeDescription], bool]
 ) -> dict[str, list[int]]:
-    """Return the hosts with several nodes that all meet a condition, and the ids of those nodes."""
+    """Return the node ids by host, for each host that has several nodes, all satisfying `applies`."""
     hosts: dict[str, list[NodeDescription]] = {}
     for node in facts.nodes:
         hosts.setdefault(node.host, []).append(node)
@@ -60,7 +60,7 @@ def _hosts_where_all_nodes(
 
 
 def no_majority(facts: ClusterFacts) -> Iterator[Symptom]:
-    """Report that the metadata has no leader."""
+    """Report that the controllers have not elected a leader for the cluster's metadata."""
     if facts.cluster is None or facts.cluster.metadata_leader_node_id:
         return
     controllers = [node for node in facts.nodes if node.controller]
@@ -83,7 +83,7 @@ def no_majority(facts: ClusterFacts) -> Iterator[Symptom]:
 
 
 def node_down(facts: ClusterFacts) -> Iterator[Symptom]:
-    """Find the nodes with which the responding node has lost contact."""
+    """Find the nodes that are down, according to the node that described the cluster."""
     hosts = _hosts_where_all_nodes(facts, lambda node: not node.live)
     for host, node_ids in hosts.items():
         yield Symptom(
@@ -141,7 +141,7 @@ def _compacted_topics_warning(facts: ClusterFacts, node_id: int) -> str:
 
 
 def _stored_queues_warning(facts: ClusterFacts) -> str:
-    """Return a warning about the topics of stored queues, or "" if there are none."""
+    """Return a warning not to trim the topics that hold AMQP queues, or "" if there are none."""
     if not any(each.topic.startswith(STORED_PREFIX) for each in facts.replicas):
         return ""
     return (
@@ -161,7 +161,10 @@ def clock_wrong(facts: ClusterFacts) -> Iterator[Symptom]:
 
 
 def node_problem(facts: ClusterFacts) -> Iterator[Symptom]:
-    """Report all other problems of nodes, including kinds that a later release adds."""
+    """Report the problems that nodes report about themselves, other than full disks and wrong clocks.
+
+    This includes kinds of problems that a later release adds.
+    """
     for name, problem in _reported_problems(facts):
         if name not in _DISK_FULL_PROBLEMS + _CLOCK_PROBLEMS:
             yield Symptom(
@@ -200,7 +203,7 @@ def disk_low(facts: ClusterFacts) -> Iterator[Symptom]:
 
 
 def few_controllers(facts: ClusterFacts) -> Iterator[Symptom]:
-    """Report that the metadata would not survive a failure, although there are enough nodes."""
+    """Report that there are fewer than three controllers, although enough hosts are available."""
     controllers = [node.node_id for node in facts.nodes if node.controller]
     active = sorted(active_nodes(facts), key=lambda node_id: node_id not in controllers)
     active = one_per_host(facts, active)
@@ -238,7 +241,7 @@ def node_out_of_service(facts: ClusterFacts) -> Iterator[Symptom]:
 
 
 def _removal_advice(facts: ClusterFacts, node: NodeDescription) -> str:
-    """Return the steps that remove an empty node. A controller must first be replaced in that role."""
+    """Return advice on how to remove a drained node. A controller must first give up that role."""
     removal = f"remove it ({command('node remove', node.node_id)})"
     if not node.controller:
         return removal

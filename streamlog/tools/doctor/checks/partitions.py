@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 
 def partitions_without_leader(facts: ClusterFacts) -> Iterator[Symptom]:
-    """Report the partitions for which the responding node knows no leader."""
+    """Report the partitions that have no leader, according to the node that answered the doctor."""
     if facts.cluster is None or not (count := facts.cluster.leaderless_partition_count):
         return
     names = join_first_names(
@@ -79,7 +79,7 @@ def data_damaged(facts: ClusterFacts) -> Iterator[Symptom]:
 
 
 def _damaged_history_advice(facts: ClusterFacts, node: NodeDamage) -> str:
-    """Return the advice for damage to cleaned records, or "" if the node has none."""
+    """Return advice for damage in the compacted part of a node's logs, or "" if there is none."""
     stored = facts.stored[node.node_id].replicas if node.node_id in facts.stored else ()
     cleaned = {(each.topic, each.partition) for each in stored if each.cleaning}
     damaged = [e for e in node.ranges if e.of_snapshot and (e.topic, e.partition) in cleaned]

@@ -83,7 +83,7 @@ def queue_paused(facts: ClusterFacts) -> Iterator[Symptom]:
 
 
 def queue_without_workers(facts: ClusterFacts) -> Iterator[Symptom]:
-    """Find the queues whose messages are ready while no worker holds or requests any."""
+    """Find the queues whose messages have waited long while no worker processes or asks for any."""
     for queue in sorted(_user_queues(facts), key=lambda each: -each.oldest_age_ms):
         attended = queue.leased or queue.delayed or queue.waiting_receivers
         if queue.ready and not (attended or queue.paused) and queue.oldest_age_ms >= UNATTENDED_MS:
@@ -97,7 +97,10 @@ def queue_without_workers(facts: ClusterFacts) -> Iterator[Symptom]:
 
 
 def _user_queues(facts: ClusterFacts) -> list[QueueDescription]:
-    """Return the users' queues, without the messaging core's, which have no owners or workers."""
+    """Return the queues that users created, without the internal ones behind AMQP and other brokers.
+
+    The internal queues have no owners or workers.
+    """
     return [
         each
         for each in facts.queues
@@ -108,7 +111,7 @@ def _user_queues(facts: ClusterFacts) -> list[QueueDescription]:
 
 
 def _waiting_risk_text(queue: QueueDescription) -> str:
-    """Return a sentence that says what happens while the queue's messages wait."""
+    """Return a sentence on the risk of a waiting queue: its topics grow, or its messages expire."""
     if queue.holds_retention:
         return (
             "Until then its topics grow, because hold.retention keeps retention and compaction from"

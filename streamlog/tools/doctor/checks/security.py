@@ -58,7 +58,7 @@ def _renewal_symptom(problem: str) -> Symptom:
 
 
 def cluster_open(facts: ClusterFacts) -> Iterator[Symptom]:
-    """Report that a step of docs/operators/securing-a-cluster.md remains to be done."""
+    """Report that the cluster is unsecured or admits clients without TLS, with the next step to take."""
     protection = ClusterProtection.of(facts)
     remedy = f"To secure the cluster, take this step next: {protection.next_step}."
     if protection.is_unsecured:

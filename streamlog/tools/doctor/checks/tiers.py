@@ -20,7 +20,10 @@ UPLOAD_OVERDUE_MS: Final = 120_000
 def _affected_tiers_by_node(
     facts: ClusterFacts, is_affected: Callable[[ReplicaTier], bool]
 ) -> Iterator[tuple[int, str, list[ReplicaTier]]]:
-    """Yield each node that has affected replicas, with their names and their states."""
+    """Yield each node with tiered replicas that satisfy `is_affected`.
+
+    Each item is the node's id, a phrase that names the partitions, and their tiered storage states.
+    """
     found: dict[int, dict[str, ReplicaTier]] = {}
     for each in facts.replicas:
         if each.tier and is_affected(each.tier):

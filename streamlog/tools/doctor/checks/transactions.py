@@ -25,7 +25,7 @@ ABORTED_SHARE_MAX: Final = 0.5
 def _leaders_with_transactions(
     facts: ClusterFacts,
 ) -> list[tuple[ReplicaDescription, ReplicaTransactions]]:
-    """Return the leader replicas that have transactions, the one with the oldest open one first."""
+    """Return the partition leaders that report transactions, sorted by their oldest open transaction."""
     found = [(r, r.transactions) for r in facts.replicas if r.transactions and r.role == "leader"]
     return sorted(found, key=lambda each: -each[1].oldest_open_ms)
 
@@ -33,7 +33,7 @@ def _leaders_with_transactions(
 def _blocked_leaders_by_id(
     facts: ClusterFacts,
 ) -> dict[str, list[tuple[ReplicaDescription, ReplicaTransactions]]]:
-    """Return, for each transactional id, the leaders at which it is the oldest open transaction."""
+    """Group the partition leaders by the transactional id of their oldest open transaction."""
     found: dict[str, list[tuple[ReplicaDescription, ReplicaTransactions]]] = {}
     for replica, transactions in _leaders_with_transactions(facts):
         if transactions.oldest_id:
@@ -46,7 +46,10 @@ def _partition_names(leaders: Iterable[tuple[ReplicaDescription, ReplicaTransact
 
 
 def lagging_reader_advice(facts: ClusterFacts, topics: Iterable[str], otherwise: str) -> str:
-    """Return the advice to end a transaction that has long blocked these topics, or `otherwise`."""
+    """Return advice to end the transaction that has long blocked readers of one of these topics.
+
+    Return `otherwise` if there is no such transaction.
+    """
     read = set(topics)
     for replica, each in _leaders_with_transactions(facts):
         if replica.topic in read and each.oldest_open_ms >= LONG_TRANSACTION_MS:
@@ -55,7 +58,7 @@ def lagging_reader_advice(facts: ClusterFacts, topics: Iterable[str], otherwise:
 
 
 def transaction_lost(facts: ClusterFacts) -> Iterator[Symptom]:
-    """Find the transactions that are open where their coordinator will never end them."""
+    """Find the transactions that are open in partitions or groups, but lost by their coordinator."""
     for each in sorted(facts.transactions, key=lambda each: -each.open_ms):
         if each.state == "lost":
             counts = ((each.partition_count, "partition"), (each.group_count, "consumer group"))
@@ -70,7 +73,7 @@ def transaction_lost(facts: ClusterFacts) -> Iterator[Symptom]:
 
 
 def transaction_holds_readers(facts: ClusterFacts) -> Iterator[Symptom]:
-    """Find the transactions that have held committed readers up for minutes."""
+    """Find the transactions that have blocked read-committed consumers for minutes."""
     known = {each.transactional_id: each for each in facts.transactions}
     lost = {each.transactional_id for each in facts.transactions if each.state == "lost"}
     for name, leaders in _blocked_leaders_by_id(facts).items():

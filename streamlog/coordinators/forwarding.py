@@ -36,7 +36,8 @@ class CoordinatorForwarder(Generic[CoordinatorT]):
     ) -> None:
         """Create the service.
 
-        `feature_name` names the feature in errors, and `cluster_version` is the one it needs.
+        `feature_name` names the feature in errors. `cluster_version` is the lowest cluster version that
+        supports the feature.
         """
         self._feature_name = feature_name
         self._view = view

@@ -28,9 +28,9 @@ def partition_of(key: str, partition_count: int) -> int:
 class InternalTopic:
     """Finds an internal topic, and creates it on first use.
 
-    An internal topic takes its number of replicas from the creating node's settings for consumer
-    groups, and its number of partitions too, unless `partition_count` is given. Replicas are limited
-    to the number of nodes.
+    The numbers of replicas and of partitions come from the creating node's settings for consumer
+    groups. `partition_count` overrides the number of partitions. There are never more replicas than
+    nodes.
     """
 
     def __init__(

@@ -6,7 +6,7 @@ its queues, and over another link to the node of a consumer.
 - `session` is the interface for a protocol adapter. It hands out a `channel`, which keeps consumers
   (`subscription`) and has a `publisher`.
 - `locks`, `browsing` and `schedules` let a client lock messages, peek at them, and cancel scheduled
-  ones.
+  ones. `locked_session` lets it lock a Service Bus message session.
 - `definitions` declares and deletes exchanges, queues and bindings. `guard` applies permissions and
   quotas, and writes the audit log.
 - `endpoints` declares queues and subscriptions for the protocols that have no declarations.

@@ -27,9 +27,10 @@ async def browse(
     count: int,
     group_id: str | None = None,
 ) -> list[Browsed]:
-    """Return up to `count` messages from a sequence number on, including unacknowledged ones.
+    """Peek at up to `count` messages of a queue, starting at the sequence number `from_number`.
 
-    The result is empty only if the queue has no such message. Raises StreamlogError.
+    Messages that are delivered but unacknowledged are included. The result is empty only if the queue
+    has no such message. Raises StreamlogError.
     """
     session.core.require_version("peeks by sequence number", VERSION_WITH_STREAMS)
     if count < 1:

@@ -55,7 +55,10 @@ class _DeliveryOrigin(NamedTuple):
 
 
 class MessagingChannel:
-    """One client channel, with a publisher, consumers and unsettled deliveries. Raises StreamlogError."""
+    """One client channel, as in AMQP, with its publisher, consumers and unsettled deliveries.
+
+    Its methods raise StreamlogError.
+    """
 
     def __init__(
         self,
@@ -156,7 +159,10 @@ class MessagingChannel:
         return self._core.hosts.reply_queues.setdefault(name, queue)
 
     async def cancel(self, consumer: ChannelConsumer) -> None:
-        """Cancel a consumer once its in-flight deliveries have arrived. They stay unsettled."""
+        """Cancel a consumer, after waiting for the messages that are already on their way to it.
+
+        The messages that the consumer has received stay unsettled.
+        """
         consumer.is_running = False
         consumer.link.renew_credit(consumer)
         await self._flush_link(consumer.link)
@@ -164,7 +170,7 @@ class MessagingChannel:
         await self._flush_link(consumer.link)
 
     def remove_consumer(self, consumer: ChannelConsumer) -> None:
-        """Remove a consumer at once, and return the messages that it has not delivered yet."""
+        """Remove a consumer at once, and requeue the messages that its client has not received yet."""
         if consumer in self.consumers:
             del self.consumers[consumer]
             self._core.consumer_shares.release(self.session.guard.user)
@@ -278,7 +284,10 @@ class MessagingChannel:
         *,
         auto_ack: bool,
     ) -> int:
-        """Number new deliveries, track or auto-acknowledge them, and return the first number."""
+        """Assign delivery numbers to new deliveries, and return the first number.
+
+        The deliveries are acknowledged at once with `auto_ack`, and are otherwise tracked as unsettled.
+        """
         first = self._last_delivery_number + 1
         self._last_delivery_number = self._last_delivery_number + len(receipts)
         self._core.destinations.counters["delivered"] += len(receipts)
@@ -299,14 +308,21 @@ class MessagingChannel:
         return list(takewhile(last.__ge__, self.unsettled))
 
     def receipts_of(self, numbers: Iterable[int]) -> dict[QueueLink, list[bytes]]:
-        """Return the receipts of the given deliveries by link, leaving out the settled ones."""
+        """Return the receipts of these delivery numbers, grouped by the link to their queue.
+
+        A receipt identifies a delivery at the queue's host. Deliveries that are already settled are
+        left out.
+        """
         receipts: dict[QueueLink, list[bytes]] = {}
         for receipt, origin in filter(None, map(self.unsettled.get, numbers)):
             receipts.setdefault(origin.link, []).append(receipt)
         return receipts
 
     def settle(self, numbers: Iterable[int], outcome: SettleOutcome) -> None:
-        """Settle deliveries, whose numbers must be in `unsettled`. One call for many is cheaper."""
+        """Acknowledge, requeue or reject deliveries, whose numbers must be in `unsettled`.
+
+        One call for many deliveries is cheaper than a call for each.
+        """
         was_limited = self.prefetch_room < WINDOW_MESSAGES
         if self.on_settled:
             numbers = list(numbers)
@@ -363,7 +379,7 @@ class MessagingChannel:
     # Closing.
 
     def close(self) -> None:
-        """Cancel the consumers and return their messages. `flush` waits until that is done."""
+        """Cancel the consumers, and requeue their unsettled messages. `flush` waits for that."""
         self.is_closed = True
         self.publisher.confirm = lambda *_: None
         self._session_channels.pop(self, None)

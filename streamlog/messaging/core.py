@@ -133,9 +133,9 @@ class MessagingCore:
         self.consumer_shares = SharedLimit(CONSUMERS_MAX)
 
     async def current_topology(self) -> Topology:
-        """Return an up-to-date copy of the catalog, which is created on first use.
+        """Return an up-to-date copy of the messaging catalog. Raises StreamlogError.
 
-        Raises StreamlogError.
+        The first use in a cluster creates the catalog.
         """
         self.require_version("exchanges and their queues", VERSION_WITH_MESSAGING)
         return await self.mirror.wait_until_current()

@@ -68,9 +68,10 @@ class QueueCounts(NamedTuple):
 
 
 class VirtualHostOperations:
-    """The operations on one virtual host's exchanges, queues and bindings, for a client or an operator.
+    """Declares, deletes and inspects one virtual host's exchanges, queues and bindings for one caller.
 
-    `id` is 0 for an operator. A client's `MessagingSession` has a random one.
+    The attribute `id` names the caller as the owner of exclusive queues. It is 0 for an operator, and
+    random for a client's `MessagingSession`.
     """
 
     id = 0
@@ -187,7 +188,10 @@ class VirtualHostOperations:
         return await self.create_queue(queue, uses)
 
     async def create_queue(self, queue: CatalogQueue, uses: Sequence[_Access] = ()) -> QueueCounts:
-        """Create a queue whose name and permissions have been checked. Adapters do not call this."""
+        """Create a queue whose name and permissions the caller has already checked.
+
+        Protocol adapters call `declare_queue` instead.
+        """
         mirror = self.core.mirror
         if queue.key not in mirror.topology.queues:
             check_new_queue(queue.arguments, is_transient=bool(queue.node))
@@ -212,7 +216,10 @@ class VirtualHostOperations:
         return await retrying(lambda: _retriable_if_deleted(attempt))
 
     async def count_queue(self, name: str) -> QueueCounts:
-        """Return the counts of an existing queue, which also postpones its expiry."""
+        """Return an existing queue's numbers of ready messages and of consumers.
+
+        This counts as a use of the queue, and so postpones its `x-expires` deletion.
+        """
         if name.startswith(names.TOPIC_PREFIX):
             await self._authorize(
                 ("send to", TOPIC, topic := name.removeprefix(names.TOPIC_PREFIX))
@@ -391,7 +398,10 @@ class VirtualHostOperations:
         return await self.core.current_topology()
 
     async def _execute_and_audit(self, action: catalog.Action, entry: CatalogEntry) -> bool:
-        """Run and audit a catalog command within the quota, and return whether it had an effect."""
+        """Declare or delete a catalog entry, write the audit log, and return whether anything changed.
+
+        The call first waits until the user is within its quota of changes.
+        """
         verb = "Declare" if action == catalog.ACTION_DECLARE else "Delete"
         if (
             action == catalog.ACTION_DECLARE
@@ -412,7 +422,7 @@ class VirtualHostOperations:
     async def _adopt_if_owner_denied(
         self, known: CatalogQueue | CatalogBinding, uses: Sequence[_Access]
     ) -> None:
-        """Make the caller an entry's owner if the present owner has lost a needed permission."""
+        """Make the caller the owner of a queue or binding whose owner has lost a permission in `uses`."""
         with suppress(StreamlogError):
             for each in uses:
                 check_owner(self.core.view, known, *each)

@@ -32,7 +32,7 @@ PAUSE_MS_MAX: Final = 300_000
 
 
 class _DueMessage(NamedTuple):
-    """A delayed message that is due, with the pause that would precede its next attempt."""
+    """A message whose delay has passed, with the time to wait before a retry if sending it fails."""
 
     message: Envelope
     body: bytes
@@ -40,7 +40,11 @@ class _DueMessage(NamedTuple):
 
     @classmethod
     def from_record(cls, record: Record) -> tuple[_DueMessage, object]:
-        """Return a record's message without its delay, and the only destination to retry, if any."""
+        """Decode a delayed message from its record, and remove its delay.
+
+        If the record is a retry, also return the label of the one destination that it is for, or else
+        None.
+        """
         message = Envelope.from_record(record)
         waited_ms = message.properties.pop("delay_ms", 0)
         message.properties.pop("retain", None)
@@ -65,9 +69,10 @@ async def send_due_messages(
     records: Sequence[Record],
     on_retry: Callable[[StreamlogError, int], None],
 ) -> list[bytes]:
-    """Try once to store the messages, and return the records that must be delayed again.
+    """Route the messages whose delay has passed, and try once to store them in their destinations.
 
-    `on_retry` gets the reason and the pause in milliseconds for each such record.
+    Return the serialized records that must be delayed again for a retry. `on_retry` gets the error and
+    the pause in milliseconds for each such record.
     """
     batches = dict[CatalogBinding, list[_DueMessage]]()
     again = list[bytes]()

@@ -67,7 +67,10 @@ def destination_key(to: CatalogBinding) -> tuple[str, str, str]:
 
 
 class DestinationWriters:
-    """One node's writers, one for each destination. They are created on demand and dropped when idle."""
+    """One node's writers, one for each queue, topic or stream that its clients publish to.
+
+    A writer is created on demand, and dropped when it is idle.
+    """
 
     def __init__(
         self,
@@ -121,7 +124,10 @@ class DestinationWriters:
         return is_sending or any(each.has_unconfirmed for each in self._links.values())
 
     def link_to(self, queue: CatalogQueue) -> QueueLink:
-        """Return the link to a queue. Use it before the next `await`, or it may be discarded."""
+        """Return this node's link to the host of a queue, and create the link if there is none.
+
+        Use the link before the next `await`, because an idle link may be discarded.
+        """
         if (link := self._links.get(queue.identity)) is None or link.failure:
             link = self._links[queue.identity] = QueueLink(queue, self._link_services)
         return link
@@ -135,7 +141,8 @@ class DestinationWriters:
     ) -> int:
         """Begin to store records in a binding's destination, and call `done` with any refusals.
 
-        Return the number of bytes that the records are charged as until then.
+        Return the number of bytes that count against the user's limit of unstored bytes until `done` is
+        called.
         """
         size_bytes = sum(map(len, records)) + MESSAGE_OVERHEAD_BYTES * len(records)
 
@@ -163,7 +170,10 @@ class DestinationWriters:
         return await answers.get()
 
     def report_refusal(self, to: CatalogBinding, messages: int, error: StreamlogError) -> None:
-        """Count and log a refusal, because a publisher without confirms never learns of it."""
+        """Count and log that a destination has refused messages.
+
+        The log matters because a publisher without confirms never learns of the refusal.
+        """
         self.counters["refused"] += messages
         self.remember_refusal(to)
         if self._log_limit.allows(to.destination, error.reason.name):
@@ -173,7 +183,10 @@ class DestinationWriters:
             )
 
     def remember_refusal(self, to: CatalogBinding) -> None:
-        """Remember a refusal, so that a repeated message goes to this destination first."""
+        """Record that a destination has just refused a message.
+
+        When a client repeats a refused message, such destinations are tried first.
+        """
         self.last_refusal_ms[destination_key(to)] = self._clock.monotonic_ms()
 
     async def partition_count(self, to: CatalogBinding) -> int:

@@ -72,9 +72,10 @@ class ImplicitDestinations:
     async def prepare(
         self, address: Address, arguments: Table | None = None, *, is_delayed: bool = False
     ) -> None:
-        """Check that the client may send to an address, and create what is missing.
+        """Check that the client may send to an address, and create the address's queue if it is missing.
 
-        The arguments apply only to a new queue. A delayed message has the property `delay_ms`.
+        `arguments` apply only to a new queue. With `is_delayed`, which is for a message with the
+        property `delay_ms`, the user's delay queue is created too.
         """
         topology, (exchange, key, _) = await self._session.core.current_topology(), address
         if exchange:
@@ -115,7 +116,7 @@ class ImplicitDestinations:
             await self._session.declare_queue(address.key, arguments=arguments)
 
     async def _create_delay_queue(self) -> None:
-        """Create the queue through which the user's delayed messages reach their exchanges."""
+        """Create the internal queue that holds the user's delayed messages until they are due."""
         name = names.delay_queue_name(self._guard.user)
         roles = self._guard.roles
         queue = self._new_queue_entry(name)._replace(
@@ -153,11 +154,10 @@ class ImplicitDestinations:
         auto_ack: bool = False,
         arguments: Table | None = None,
     ) -> ChannelConsumer:
-        """Consume a queue, or subscribe to a topic or an exchange.
+        """Add a consumer to a queue, or subscribe to a topic or an exchange, and return the consumer.
 
-        Message groups stick to their consumer.
-
-        The arguments are those of the consumer, and of its queue if that is new.
+        All messages of one message group (JMSXGroupID) go to the same consumer. `arguments` apply to
+        the consumer, and also to its queue if the queue is new.
         """
         await self._session.core.current_topology()
         if not address.exchange:

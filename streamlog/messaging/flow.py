@@ -21,7 +21,10 @@ The time is longer than the wait for the transient queues of a dead node.
 
 
 class FlowControl:
-    """The flow control of one session. It calls `refresh_credit` when `may_receive` may have changed."""
+    """Decides when one connection may publish, and when its consumers may get messages.
+
+    It calls `refresh_credit` whenever the result of `may_receive` may have changed.
+    """
 
     def __init__(
         self, core: MessagingCore, guard: AccessGuard, refresh_credit: Callable[[], None]
@@ -65,7 +68,7 @@ class FlowControl:
             self.blocked_since_ms = None
 
     def add_unstored_bytes(self, added_bytes: int) -> None:
-        """Add to the bytes that are sent but not stored yet.
+        """Add to the count of bytes that this connection has published, but that are not stored yet.
 
         Pass a negative number once they are stored.
         """
@@ -93,7 +96,10 @@ class FlowControl:
         self._refresh_credit()
 
     def may_receive(self) -> bool:
-        """Return whether consumers may get more messages. If not, credit is refreshed once they may."""
+        """Return whether the connection's consumers may get more messages now.
+
+        After a False, the callback `refresh_credit` is called as soon as they may.
+        """
         if self._quota_wait_task is None and not self._guard.is_within_quota(QuotaKind.FETCH):
             self._quota_wait_task = self._core.tasks.start(
                 self._wait_for_quota(), "wait for a quota"

@@ -71,7 +71,7 @@ class MessageForwarder:
         """For each delay queue with messages that wait for a retry: until when, and why."""
 
     def why_retrying(self, stored_name: str) -> str:
-        """Return why some due messages of this queue were delayed again, or "" if none were."""
+        """Return the error for which a delay queue is retrying some of its messages, or "" if none."""
         until_ms, why = self._retries.get(stored_name, (0, ""))
         return why if self._clock.monotonic_ms() < until_ms else ""
 
@@ -225,7 +225,10 @@ class MessageForwarder:
         return batches
 
     def _detect_mqtt_style_key(self, queue: CatalogQueue, key: str) -> None:
-        """Flag the queue if a key misses a binding that it would match as an MQTT topic."""
+        """Add the queue to `queues_with_mqtt_keys` if it forwards a key that looks like an MQTT topic.
+
+        That is the case if the key would match more bindings with its slashes converted to dots.
+        """
         matcher = self._mirror.topology.matchers.get((queue.vhost, TOPIC_EXCHANGE))
         if matcher is None or (name := queue.stored_name) in self.queues_with_mqtt_keys:
             return

@@ -55,7 +55,7 @@ _INTERNAL_FIELDS: Final = ("queue_id", "member", "session", "was_consumed", "own
 def required_permission(
     vhost: str, verb: str, kind: str, name: str
 ) -> tuple[RequiredPermission, str]:
-    """Return the permission that a verb needs on a resource, and the resource's name in ACLs."""
+    """Return the permission that an action such as "send to" needs, and the resource's name in ACLs."""
     if kind == KEY_PREFIX:
         right, resource = required_permission(vhost, verb, ROUTING_KEY, name)
         return replace(right, is_pattern=True), resource
@@ -71,7 +71,10 @@ def required_permission(
 def check_owner(
     view: ClusterView, entry: CatalogQueue | CatalogBinding, verb: str, kind: str, name: str
 ) -> None:
-    """Raise PERMISSION_DENIED unless an entry's owner may still apply a verb to a resource."""
+    """Raise PERMISSION_DENIED unless the user who owns a queue or binding still has a permission.
+
+    The permission is for the action `verb`, such as "send to", on the resource `kind` and `name`.
+    """
     owner = Owner(user=entry.owner, given_roles=entry.owner_roles)
     if not _needs_no_acl(entry.owner, kind, name):
         right, resource = required_permission(entry.vhost, verb, kind, name)
@@ -85,7 +88,10 @@ def _display_name(kind: str, name: str) -> str:
 
 @contextmanager
 def _with_display_name(known_as: str, right: RequiredPermission, resource: str) -> Iterator[None]:
-    """Add the name that the user knows a resource by to a denial, beside its name in ACLs."""
+    """Rewrite a permission error raised in the block, so that it also has the name `known_as`.
+
+    `known_as` is what the client calls the resource, which may differ from the resource's name in ACLs.
+    """
     try:
         yield
     except StreamlogError as error:
@@ -122,7 +128,11 @@ def check_owner_key(
 def check_owner_route(
     view: ClusterView, topology: Topology, queue: CatalogQueue, message: Envelope, start: str
 ) -> None:
-    """Raise PERMISSION_DENIED if a message would reach a key that the queue's owner is denied."""
+    """Raise PERMISSION_DENIED if forwarding a message would bypass an ACL that denies an MQTT topic.
+
+    That is the case if the message passes through `amq.topic` with a routing key that is denied to the
+    owner of the forwarding queue.
+    """
     if queue.owner and view.policy.denies_mqtt_topics:
         principals = view.policy.principals_of(queue.owner, queue.owner_roles)
         denied = _denied_keys(view.policy, principals, queue.vhost, message)
@@ -165,7 +175,10 @@ def check_bindable_topic(name: str) -> None:
 
 
 def check_destination(view: ClusterView, to: CatalogBinding) -> None:
-    """Raise StreamlogError if a binding leads to a topic in which it may not store messages."""
+    """Raise StreamlogError if a binding's destination is a topic that it may not write to.
+
+    The topic must be one that can be bound, and the binding's owner must be allowed to send to it.
+    """
     if to.kind == TOPIC:
         check_bindable_topic(to.destination)
         check_owner(view, to, "send to", TOPIC, to.destination)
@@ -191,9 +204,10 @@ class AccessGuard:
         self._may_use_all_keys: dict[str, bool] = {}
 
     def check(self, verb: str, kind: str, name: str, known_as: str = "") -> None:
-        """Raise PERMISSION_DENIED unless the caller may apply a verb to a resource. A denial is audited.
+        """Raise PERMISSION_DENIED unless the caller may do `verb`, such as "send to", with a resource.
 
-        `known_as` describes the resource in the error, if the client has another name for it.
+        A denial is written to the audit log. `known_as` describes the resource in the error, if the
+        client has another name for it.
         """
         if not self.user:
             return
@@ -242,7 +256,10 @@ class AccessGuard:
                 self.check_key("send to", denied[0])
 
     def is_allowed(self, verb: str, kind: str, name: str) -> bool:
-        """Return whether the caller may apply a verb to a resource, without auditing a denial."""
+        """Return whether the caller may do `verb`, such as "send to", with a resource.
+
+        Unlike `check`, this does not write a denial to the audit log.
+        """
         (right, resource), policy = (
             required_permission(self._vhost, verb, kind, name),
             self._view.policy,
@@ -259,7 +276,7 @@ class AccessGuard:
         self._may_use_all_keys = {}
 
     def is_within_quota(self, usage: QuotaKind) -> bool:
-        """Return whether the caller need not wait for this quota."""
+        """Return whether the caller is within this quota, and so may continue without waiting."""
         return not self.user or self._quotas.try_take(self.user, usage, 0)
 
     async def wait_for_quota(self, usage: QuotaKind, amount: int = 0) -> None:
@@ -273,12 +290,15 @@ class AccessGuard:
             self._quotas.charge(self.user, usage, amount)
 
     def record_change(self, verb: str, entry: CatalogEntry, outcome: str = "OK") -> None:
-        """Charge a catalog change to the quota, and audit it under a method such as DeclareQueue."""
+        """Charge a change of the catalog to the caller's quota, and write it to the audit log.
+
+        The audited method is named after the verb and the kind of entry, such as DeclareQueue.
+        """
         self.charge_quota(QuotaKind.CHANGE, 1)
         fields = {k: v for k, v in entry._asdict().items() if v and k not in _INTERNAL_FIELDS}
         self.audit(f"{verb}{ENTRY_KINDS[type(entry)].name.title()}", fields, outcome)
 
     def audit(self, method: str, fields: Mapping[str, object], outcome: str) -> None:
-        """Write a change to the audit log, under a method of the caller's protocol."""
+        """Write a change to the audit log, as a call of `method` in the caller's protocol."""
         method = f"{self.call.method.rpartition('/')[0]}/{method}"
         self._audit.record_change(replace(self.call, method=method), fields, outcome)

@@ -44,7 +44,7 @@ SettleOutcome = Literal["acknowledged", "requeued", "returned", "rejected", "uns
 
 
 class LinkConsumer(Protocol):
-    """The callbacks by which a link serves one consumer."""
+    """The callbacks by which a `QueueLink` passes a queue's messages to one consumer on this node."""
 
     registration: pb.Consumer
 
@@ -52,7 +52,10 @@ class LinkConsumer(Protocol):
         """Accept messages from the queue's host."""
 
     def current_credit(self, *, is_new_link: bool = False) -> pb.Credit:
-        """Return how many messages and bytes the consumer accepts, as totals since its link attached."""
+        """Return the consumer's credit, which is how many messages and bytes it accepts.
+
+        Both are running totals since the link attached to the queue's current host.
+        """
 
     def drop_duplicates(self, messages: Container[bytes]) -> None:
         """Discard any waiting duplicates of these messages, which a client has already acknowledged."""
@@ -62,7 +65,7 @@ class LinkConsumer(Protocol):
 
 
 class LinkServices(NamedTuple):
-    """The services that a node provides to its links."""
+    """The services that a node provides to each of its `QueueLink` connections to queues."""
 
     view: ClusterView
     sending: WriterResources
@@ -138,9 +141,9 @@ class QueueLink(BatchWriter[bytes]):
     async def call(
         self, timeout_s: float | None = OPERATION_TIMEOUT_S, **action: Any
     ) -> pb.CarryResponse:
-        """Send a request to the host after all earlier settlements, with retries.
+        """Send a request to the queue's host, after all earlier settlements, and return the response.
 
-        Raises StreamlogError.
+        Temporary failures are retried. Raises StreamlogError.
         """
         self._calls_in_progress += 1
         try:
@@ -168,7 +171,7 @@ class QueueLink(BatchWriter[bytes]):
 
     @property
     def _can_deduplicate(self) -> bool:
-        """Whether the host can tell how much of a repeated batch it has stored before."""
+        """Whether the queue's host recognizes a repeated batch, and reports how much of it is stored."""
         return self.options.overflow == "drop-head" or self._services.view.has_version(
             VERSION_WITH_COUNTED_REPEATS
         )
@@ -245,7 +248,10 @@ class QueueLink(BatchWriter[bytes]):
     # Updates, which are gathered until the end of the event loop's turn.
 
     def settle(self, receipts: Sequence[bytes], outcome: SettleOutcome) -> None:
-        """Settle delivered messages, except for those with a pending confirmed settlement."""
+        """Queue the acknowledgement, requeue or rejection of deliveries for the queue's host.
+
+        Deliveries that are already being settled through `settle_confirmed` are skipped.
+        """
         if self._confirmed_settlements:
             receipts = [each for each in receipts if each not in self._confirmed_settlements]
         if self.failure is None:
@@ -267,7 +273,10 @@ class QueueLink(BatchWriter[bytes]):
             each.drop_duplicates(messages)
 
     def settle_confirmed(self, settlement: pb.Verdict) -> asyncio.Future[bool]:
-        """Settle a message unless the host has taken it back. The future is True if it was settled."""
+        """Settle one delivery, and return a future that says whether the settlement took effect.
+
+        The result is False if the queue's host has already taken the message back.
+        """
         answer = self._loop.create_future()
         if self.failure is None:
             self._confirmed_settlements[settlement.receipt] = settlement, answer
@@ -279,14 +288,17 @@ class QueueLink(BatchWriter[bytes]):
         return answer
 
     def _resolve_settlements(self, receipts: Sequence[bytes], *, is_committed: bool) -> None:
-        """Complete the futures of the confirmed settlements of these messages."""
+        """Complete the futures that `settle_confirmed` returned for these deliveries."""
         for receipt in filter(self._confirmed_settlements.__contains__, receipts):
             self._unsettled_receipts.pop(receipt, None)
             if not (answer := self._confirmed_settlements.pop(receipt)[1]).done():
                 answer.set_result(is_committed)
 
     def call_when_confirmed(self, call: Callable[[], None]) -> None:
-        """Call a function once the host has confirmed the current update, unless the link ends first."""
+        """Call a function once the queue's host has committed the settlements made so far.
+
+        The function is not called if the link ends first.
+        """
         if self.failure is None:
             update = self._current_update()
             update.number = update.number or next(self._services.ids)

@@ -31,7 +31,7 @@ Respond = Callable[[pb.CarryResponse], None]
 
 
 class TransportServerEnd(Protocol):
-    """The end of a link transport at the node that hosts the queues."""
+    """The receiver of one node's requests to queues, at the node that hosts those queues."""
 
     def receive(self, request: pb.CarryRequest) -> None: ...
 
@@ -39,7 +39,7 @@ class TransportServerEnd(Protocol):
 
 
 class LinkTransport:
-    """The clients' end of the stream that carries all links from this node to another."""
+    """One stream to another node, which carries this node's links to all the queues hosted there."""
 
     send: Callable[[pb.CarryRequest], object]
 
@@ -47,13 +47,16 @@ class LinkTransport:
         self.links: dict[int, Respond] = {}
 
     def receive(self, response: pb.CarryResponse) -> None:
-        """Pass a response to its link, unless that has ended."""
+        """Pass a response from the other node to the link that it is for, if that link still exists."""
         if respond := self.links.get(response.link):
             respond(response)
 
 
 class LinkTransports:
-    """One node's link transports. `accept` creates the server end of each one that leads to this node."""
+    """Opens the streams from this node to the nodes that host queues, and serves theirs to this node.
+
+    The callback `accept` creates the handler for each incoming stream.
+    """
 
     def __init__(
         self,

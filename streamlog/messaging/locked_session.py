@@ -114,9 +114,9 @@ class LockedSession:
         await self._call_host(set_state=state)
 
     def close(self, outcome: SettleOutcome = "unseen") -> None:
-        """Release the session.
+        """Release the lock on the message session, and settle its unsettled messages with `outcome`.
 
-        By default, its unsettled messages return without counting as delivered.
+        By default, they return to the queue without counting as delivered.
         """
         self._on_lost = None
         if self._timer is not None:

@@ -120,7 +120,11 @@ class MessagingRuntime:
         await self.core.mirror.follow_leader(topic.topic_id)
 
     async def _clean_up(self) -> None:
-        """Apply consumer timeouts, drop idle writers, detect isolation, and end lost transactions."""
+        """Do the periodic checks of the messaging core.
+
+        Close channels with overdue acknowledgements, drop idle writers, disconnect Redis and NATS
+        subscribers if the node is cut off, and end the transactions that their coordinator has lost.
+        """
         now_ms = self.core.clock.monotonic_ms()
         for channel in [each for session in self.sessions.values() for each in session.channels]:
             channel.check_timeouts(now_ms)

@@ -47,9 +47,9 @@ class _PublishBatch:
 
 
 class ChannelPublisher:
-    """Routes and sends one channel's messages, which it numbers from 1.
+    """Routes and sends the messages that one channel publishes, and reports when they are stored.
 
-    Each number is passed to `confirm` once, in any order.
+    Messages are numbered from 1. The callback `confirm` gets each number once, in any order.
     """
 
     def __init__(
@@ -115,10 +115,11 @@ class ChannelPublisher:
         return bool(self._last_destinations)
 
     async def publish_repeated(self, message: Envelope, body: bytes) -> bool:
-        """Publish a message that its client repeats until no destination refuses it.
+        """Publish a message that a client is sending again because a destination refused it before.
 
         The destinations that have lately refused messages are tried first. If one refuses again, its
-        error is raised, so that the others do not get another duplicate.
+        error is raised, so that the other destinations do not get another duplicate. Return whether the
+        message has a destination.
         """
         destinations = self._core.destinations
         guard = self._session.guard
@@ -150,9 +151,10 @@ class ChannelPublisher:
         return True
 
     async def publish_atomically(self, messages: Sequence[tuple[Envelope, bytes]]) -> None:
-        """Publish a batch under one number. Each queue stores all of its share, or none of it.
+        """Publish a batch so that each queue stores either all of the messages routed to it, or none.
 
-        The caller limits the size of the batch. If this raises StreamlogError, nothing was sent.
+        The whole batch is confirmed under one number. The caller limits the size of the batch. If this
+        raises StreamlogError, nothing was sent.
         """
         shares = dict[CatalogBinding, AtomicBatch]()
         size_bytes = 0
@@ -196,7 +198,7 @@ class ChannelPublisher:
         self.prepare_envelope(message)
 
     def route_checked(self, message: Envelope) -> list[CatalogBinding]:
-        """Route a message. Raises StreamlogError unless the client may publish it."""
+        """Return a message's destinations. Raises StreamlogError unless the client may publish it."""
         topology = self._core.mirror.topology
         vhost = self._session.vhost
         guard = self._session.guard
@@ -236,7 +238,7 @@ class ChannelPublisher:
         return replace(message, properties={**properties, "reply_to": self.reply_queue})
 
     def send_now(self) -> None:
-        """Send the messages so far, which otherwise happens at the end of the event loop's turn."""
+        """Send the buffered messages now, instead of at the end of the event loop's turn."""
         batch = self._open_batch
         self._open_batch = None
         if batch is None:

@@ -51,9 +51,9 @@ class MessageScheduler:
         self._delay_queue = names.delay_queue_name(self._guard.user)
 
     async def schedule(self, messages: Sequence[tuple[Envelope, bytes]]) -> list[int]:
-        """Store messages until their `delay_ms` has passed, and return their numbers.
+        """Schedule each message for after its `delay_ms`, and return the numbers for cancelling them.
 
-        If one is refused, the others are cancelled unless they are already due.
+        If one message is refused, the others are cancelled unless they are already due.
         """
         _check_count(len(messages))
         addresses = [Address(each.exchange, each.routing_key) for each, _ in messages]
@@ -90,9 +90,10 @@ class MessageScheduler:
         return message.serialize_record(body) + Record(record_id=id_.encode()).SerializeToString()
 
     async def cancel(self, address: Address, numbers: Sequence[int]) -> list[bool]:
-        """Cancel messages of any user, and return for each whether it will never be sent.
+        """Cancel scheduled messages by their numbers, whichever user has scheduled them.
 
-        This needs the permission to send to the address, and may be repeated for five minutes.
+        Return for each number whether its message is cancelled. The caller needs the permission to send
+        to the address. A repeated call gives the same result for five minutes.
         """
         _check_count(len(numbers))
         await self._endpoints.prepare(address._replace(creates_queue=False))

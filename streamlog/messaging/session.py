@@ -237,7 +237,10 @@ class MessagingSession(VirtualHostOperations):
             self.core.hosts.delete_in_background(queue)
 
     async def close_and_wait(self) -> None:
-        """Close the session, and wait until every other connection would see all that it did."""
+        """Close the session, and wait until its effects are visible to other connections.
+
+        Its messages and settlements are then committed, and its exclusive queues are deleted.
+        """
         channels = list(self.channels)
         for channel in channels:
             channel.close()

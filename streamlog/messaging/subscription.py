@@ -41,9 +41,10 @@ class ChannelListener(Protocol):
         redelivered: bool,
         failures: int,
     ) -> None:
-        """Send messages to the client. They are numbered from `first`, and may be changed.
+        """Send a consumer's messages to the client. Their delivery numbers begin at `first`.
 
-        `failures` counts their earlier deliveries, without those that were settled as "unseen".
+        The adapter may modify the records. `failures` is the number of their earlier deliveries, not
+        counting those that were requeued before a client saw them.
         """
 
     def on_cancelled(self, consumer: ChannelConsumer) -> None:
@@ -106,7 +107,7 @@ class ChannelConsumer:
         """The messages for which the channel's own prefetch has no room yet."""
 
     def start(self, prefetch: int = 0) -> None:
-        """Let the messages flow, or change the prefetch of a running consumer."""
+        """Start deliveries to the consumer, or change the prefetch of a consumer that is running."""
         self.prefetch = prefetch
         self.is_running = True
         self.link.renew_credit(self)
@@ -119,7 +120,7 @@ class ChannelConsumer:
         return f"the queue {self.link.queue.name!r} was deleted"
 
     def grant_credit(self, count: int) -> None:
-        """Start the consumer if necessary, and let only this many further messages flow."""
+        """Set how many more messages the consumer may get, and start it if necessary."""
         self.remaining_credit = count
         self.start(self.prefetch)
 
@@ -130,10 +131,10 @@ class ChannelConsumer:
             self.link.renew_credit(self)
 
     def preserve_session_order(self) -> None:
-        """Keep a message session's in-flight messages from overtaking one that is requeued now.
+        """Keep a message session in order when one of its messages is requeued.
 
-        They are requeued too, and the consumer has no credit until the host has confirmed the first
-        return.
+        The messages that are on their way to this consumer are requeued too, and the consumer gets no
+        credit until the queue's host has confirmed the first requeue.
         """
 
         def resume() -> None:

@@ -37,7 +37,7 @@ class ChangeSignal:
             next(iter(self._waiting)).get_loop().call_soon(self.notify)
 
     def notify(self) -> None:
-        """Check the conditions, because something has changed."""
+        """Check the condition of each waiting task, and wake the tasks whose condition is true."""
         self._is_due = False
         for woken, is_met in self._waiting.items():
             if not woken.done() and is_met():
@@ -63,7 +63,10 @@ class ChangeSignal:
 async def wait_for_first(
     owner: TaskOwner, watch: Callable[[ItemT], Coroutine[Any, Any, None]], items: Sequence[ItemT]
 ) -> list[ItemT]:
-    """Wait for all items at once, and return the items whose wait ends first. Raises StreamlogError."""
+    """Run `watch` for all items concurrently, and return the items for which it finishes first.
+
+    Raises StreamlogError.
+    """
     started = [owner.start(watch(each), "wait for one of several") for each in items]
     if not (tasks := [task for task in started if task is not None]):
         raise leader_unavailable_error("the node is stopping")

@@ -58,9 +58,10 @@ _TRANSIENT_REASONS: Final = (Reason.UNKNOWN_TOPIC, Reason.RESTORE_IN_PROGRESS, R
 
 
 class BatchStamp(NamedTuple):
-    """The values that identify a batch and fix its partitions, so that it can be repeated exactly.
+    """The producer id, epoch and partition count with which a batch is sent.
 
-    A hub stores them as a list in this order (`ForwardRow.stamp`).
+    A retry with the same values goes to the same partitions, and is recognized as a duplicate there. A
+    hub stores the values as a list in this order (`ForwardRow.stamp`).
     """
 
     producer_id: int
@@ -103,7 +104,7 @@ class AtomicBatch(list[bytes]):
 
 
 class ProducerEpochs:
-    """Issues the producer id and the rising epochs of one node's batches."""
+    """Gives each batch of a node a new producer epoch, by which its destination recognizes a retry."""
 
     def __init__(self, cluster: Cluster) -> None:
         self.cluster = cluster
@@ -123,7 +124,7 @@ class ProducerEpochs:
 
 
 class WriterStartLimiter:
-    """Lets only STARTS_PER_TURN idle writers begin to send in one turn of the event loop."""
+    """Limits how many idle `BatchWriter`s start sending in one turn of the event loop."""
 
     def __init__(self, tasks: TaskOwner) -> None:
         self._tasks = tasks
@@ -131,7 +132,7 @@ class WriterStartLimiter:
         self._waiting: deque[Callable[[], Coroutine[Any, Any, None]]] = deque()
 
     def start(self, send: Callable[[], Coroutine[Any, Any, None]]) -> None:
-        """Run a coroutine function, which must begin by calling `on_started`."""
+        """Run a writer's `send` as a task, now or in a later turn. It must first call `on_started`."""
         if self._starting < STARTS_PER_TURN:
             self._starting += 1
             self._tasks.start(send(), "store messages")
@@ -139,7 +140,7 @@ class WriterStartLimiter:
             self._waiting.append(send)
 
     def on_started(self) -> None:
-        """Report that a writer has begun, which lets a waiting one begin in the next turn."""
+        """Report that a writer's task is running, so that the next waiting writer may be started."""
         self._starting -= 1
         if self._waiting:
             self.start(self._waiting.popleft())
@@ -163,7 +164,7 @@ class BatchWriter(ABC, Generic[SizedT]):
         (self._tasks, self._memory, self._start_limiter), self._is_sending = sending, False
         self._waiting_batches: list[tuple[Sequence[SizedT], Callable[[Refusals], None]]] = []
         self._unsplittable_at: list[int] = []
-        """The indexes before which the batch in flight must not be split, because of a `AtomicBatch`."""
+        """The indexes before which the batch in flight must not be split, because of an `AtomicBatch`."""
         self.stored_after_callback = 0
         """During a call of `done`, how many later records of the same batch the queue has stored."""
 
@@ -180,9 +181,10 @@ class BatchWriter(ABC, Generic[SizedT]):
             self._start_limiter.start(self._send_batches)
 
     async def store_stamped(self, records: list[SizedT], stamp: BatchStamp | None) -> Refusals:
-        """Store a batch that another node may repeat with the same stamp.
+        """Store a batch, and return any refusals. `stamp` lets the destination recognize a retry.
 
-        This default is for a destination that cannot recognize the repetition.
+        The retry may come from another node. This default ignores the stamp, and is for destinations
+        that cannot recognize retries.
         """
         del stamp
         answers: asyncio.Queue[Refusals] = asyncio.Queue()
@@ -314,9 +316,11 @@ class TopicBatchWriter(BatchWriter[bytes]):
     async def _assign_partitions(
         self, topic: Topic, records: list[Record], partition_count: int, turn: int
     ) -> tuple[dict[int, list[int]], dict[int, StreamlogError]]:
-        """Return the indexes of each partition's records, and the refusals of the invalid records.
+        """Validate records, and choose the partition of each valid one.
 
-        `turn` chooses the partition of the records without a key, unless it is 0.
+        Return the indexes of the records by partition, and the errors of the invalid records by index.
+        Records without a key go to the partition that `turn` selects, or to the next one in round-robin
+        order if `turn` is 0.
         """
 
         async def validate() -> dict[int, StreamlogError]:
@@ -355,9 +359,10 @@ class TopicBatchWriter(BatchWriter[bytes]):
 
 
 class DelayWriter(BatchWriter[bytes]):
-    """Schedules messages into the topic of the queue that feeds a delayed exchange.
+    """Schedules delayed messages, which enter the topic of an internal forwarding queue when due.
 
-    A record's id, if it has one, is the id by which it can be cancelled.
+    That queue then publishes them to their exchange. If a record has an id, the message can be
+    cancelled by that id.
     """
 
     def __init__(

@@ -14,6 +14,7 @@ covers (ADR 54).
 - `consumer` serves a Consume stream, and `receivers` keeps the waiting streams and calls in order.
 - `local_worker` lets the messaging core work on a queue at its coordinator.
 - `recipients` lists the nodes to which that worker passes messages.
+- `session_index` indexes a queue's messages by their Service Bus message session.
 - `deliveries` adds the records to leases, and `receipts` encodes the tokens that identify leases.
 - `inherited_leases` accounts for the leases that the former coordinator did not commit.
 - `core` holds the replicated state and the dispatcher, without I/O.

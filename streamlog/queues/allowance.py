@@ -29,7 +29,10 @@ _LOG = logging.getLogger(__name__)
 
 
 class NodeQueueLimits:
-    """The limits on open messages and readers that all queues on a node share, divided by owner."""
+    """A node's limits on the unfinished messages and the partition readers of all its queues.
+
+    Each user who owns queues gets a share of both limits.
+    """
 
     def __init__(self) -> None:
         self.open_messages = SharedLimit(OPEN_MESSAGES_MAX)
@@ -37,9 +40,10 @@ class NodeQueueLimits:
 
 
 class QueueAllowance:
-    """Applies the owner's permissions and share of the node to one queue.
+    """Enforces the permissions and resource limits of a queue's owner on that queue.
 
-    It sets the dispatcher's `held`, and its limit on open messages.
+    It suspends the queue by setting the dispatcher's `held_reason`, and limits how many unfinished
+    messages the queue keeps in memory.
     """
 
     def __init__(
@@ -74,7 +78,10 @@ class QueueAllowance:
         self.charge_open_messages()
 
     def charge_open_messages(self) -> None:
-        """Charge the owner for the open messages, and limit them to what the owner may still take."""
+        """Count the queue's unfinished messages against its owner's share of the node's limit.
+
+        Then set the queue's own limit to what that share still allows.
+        """
         shares = self._limits.open_messages
         count = self._dispatcher.open_messages.count
         shares.take(self._user, count - self._open_messages)
@@ -84,7 +91,7 @@ class QueueAllowance:
         )
 
     def release(self) -> None:
-        """Return the queue's readers and open messages to the node's limits."""
+        """Stop counting the queue's readers and unfinished messages against the node's limits."""
         self._limits.open_messages.release(self._user, self._open_messages)
         self._limits.readers.release(self._user, self._readers)
         self._open_messages = self._readers = 0

@@ -1,7 +1,7 @@
 """Decides when a queue's decisions are committed, and wakes the tasks that wait for a commit.
 
-A decision is committed at once if a caller waits for it. Other decisions wait up to LAZY_MS for the
-next such commit. One change is committed at a time.
+A decision is committed at once if a caller waits for it. Other decisions wait up to LAZY_COMMIT_MS for
+the next such commit. One change is committed at a time.
 """
 
 from __future__ import annotations
@@ -25,7 +25,10 @@ CURSOR_COMMIT_MS: Final = 1_000
 
 
 class QueueCommitter:
-    """Schedules and performs one queue's commits, and holds the signal that starts its next round."""
+    """Commits one queue's state changes to `__queues`, and wakes the tasks that wait for a commit.
+
+    It also holds the signal that wakes the queue's main loop for its next round.
+    """
 
     def __init__(
         self,
@@ -47,27 +50,27 @@ class QueueCommitter:
 
     @property
     def next_revision(self) -> int:
-        """The revision that will contain the decisions that are made now."""
+        """The revision of the queue's next commit, which will contain the changes that are made now."""
         return self._dispatcher.head.revision + 1
 
     def wake(self) -> None:
-        """Have the queue run another round."""
+        """Wake the queue's main loop, so that it checks for work again."""
         self._is_woken = True
         self._wakeup.notify()
 
     def fail(self, error: BaseException) -> None:
-        """Make the next round raise an exception that has ended one of the queue's tasks."""
+        """Pass the exception of a failed background task to the queue's main loop, which raises it."""
         self.task_failure = error
         self.wake()
 
     def request_commit(self, *, at_once: bool = False) -> None:
-        """Have the decisions so far committed, either at once or within LAZY_MS."""
+        """Have the queue's uncommitted changes committed, at once or within LAZY_COMMIT_MS."""
         if at_once or self._commit_by_ms == inf:
             self._commit_by_ms = -inf if at_once else self._clock.monotonic_ms() + LAZY_COMMIT_MS
         self.wake()
 
     def is_due_by(self, time_ms: float) -> bool:
-        """Return whether a round will commit the decisions so far before this time."""
+        """Return whether a commit of the queue's changes is already planned for before this time."""
         return self._commit_by_ms < time_ms
 
     def call_when_committed(self, revision: int, function: Callable[[], None]) -> None:
@@ -75,7 +78,7 @@ class QueueCommitter:
         self._callbacks_by_revision.setdefault(revision, {})[function] = None
 
     async def wait_for_commit(self, revision: int = 0) -> None:
-        """Wait until a revision is committed, by default the one with all decisions so far."""
+        """Wait until a revision of the queue is committed. By default, commit all changes so far."""
         if not revision:
             revision = self.next_revision
             self.request_commit(at_once=True)
@@ -106,11 +109,11 @@ class QueueCommitter:
     # Methods for the queue's rounds.
 
     def begin_round(self) -> None:
-        """Clear the wake-up flag, because the round that begins now handles all earlier signals."""
+        """Clear the wake-up flag, because the loop's next pass handles all wake-ups so far."""
         self._is_woken = False
 
     def is_due(self, now_ms: float) -> bool:
-        """Return whether the decisions so far must be committed now."""
+        """Return whether the queue's uncommitted changes must be committed now."""
         if self._dispatcher.open_messages.has_changes:
             self._commit_by_ms = min(self._commit_by_ms, now_ms + LAZY_COMMIT_MS)
         return self._next_commit_ms() <= now_ms

@@ -42,7 +42,10 @@ UNSENT_CREDIT_ENDS_MAX: Final = 100
 
 @dataclass(slots=True)
 class _PendingDelivery:
-    """The leases for one response. There are none if the response only ends the credit."""
+    """The leased messages that wait to be sent in one response of a Consume stream.
+
+    It has no leases if the response only tells the worker that its credit has ended.
+    """
 
     revision: int
     """The revision that must be committed first."""
@@ -169,7 +172,7 @@ class ConsumeStreamServer(QueueReceiver):
         self._flush_results()
 
     async def _apply_request(self, request: pb.ConsumeRequest) -> None:
-        """Apply a request. A refused request changes nothing."""
+        """Apply the settlements and the credit in a worker's request. An invalid one changes nothing."""
         self._request_count += 1
         kept = 0 if request.withdraw_credit else self.credit
         check_range("the stream's credit", kept + request.credit, 0, limits.CREDIT_MAX)
@@ -190,7 +193,7 @@ class ConsumeStreamServer(QueueReceiver):
             self._add_credit(request.credit, request.wait_ms)
 
     def _send_results_within(self, wait_ms: int) -> None:
-        """Make sure that all results so far are sent within this time."""
+        """Make sure that the worker gets the results of all settlements so far within `wait_ms`."""
         newest = self._results[-1]
         newest.due_s = min(newest.due_s, self._loop.time() + wait_ms / 1_000)
         if not wait_ms or self._unsent_results >= UNSENT_RESULTS_MAX:
@@ -214,7 +217,7 @@ class ConsumeStreamServer(QueueReceiver):
             self._flush_results()
 
     def _flush_results(self) -> None:
-        """Have all results sent as soon as they are committed."""
+        """Have the results of all settlements sent to the worker as soon as they are committed."""
         if self._results:
             self._awaited_revision = self._results[-1].revision
             if self._awaited_revision == self._commits.next_revision:
@@ -232,7 +235,11 @@ class ConsumeStreamServer(QueueReceiver):
         self._wait_for_messages()
 
     def _wait_for_messages(self) -> None:
-        """Join the waiting receivers, unless the stream is behind or the user is over its quota."""
+        """Add this stream to the receivers that wait for the queue's messages, if it has credit.
+
+        The stream does not wait while too many of its deliveries are unsent, or its user is over its
+        quota.
+        """
         if (
             not self.credit
             or self._quota_wait_task
@@ -290,7 +297,10 @@ class ConsumeStreamServer(QueueReceiver):
             await self._writer_wakeup.wait()
 
     async def _next_response(self) -> pb.ConsumeResponse:
-        """Build a response from the next delivery, if it may be sent, and all committed results."""
+        """Build the stream's next response from its next delivery and all committed settlement results.
+
+        The delivery is left out if its leases must still be committed.
+        """
         response = pb.ConsumeResponse()
         commits = self._commits
         if self._deliveries and self._deliveries[0].revision <= commits.committed_revision:

@@ -70,7 +70,10 @@ def unknown_native_queue(name: str) -> StreamlogError:
 
 
 class QueueSupervisor:
-    """Runs the queues of one partition for one term, and restarts a queue that fails."""
+    """Runs the queues that one partition of `__queues` stores, and restarts any queue that fails.
+
+    An instance lasts for one Raft term in which this node leads the partition.
+    """
 
     def __init__(
         self,
@@ -103,7 +106,10 @@ class QueueSupervisor:
             self.on_end.popitem()[0]()
 
     def start_queue(self, name: str) -> bool:
-        """Start a task for a stored queue. Return False if it has one, or cannot have one now."""
+        """Start the task that runs an existing queue, and return whether it was started.
+
+        Return False if the queue is unknown or already runs, or if queues may not be started yet.
+        """
         queue_id = self._id_of(name)
         if queue_id is None or queue_id in self._started_ids or not self._may_start_queues:
             return False
@@ -233,7 +239,10 @@ class QueueCoordinator(
         owner: Owner,
         starts: Mapping[PartitionId, int],
     ) -> QueueChange:
-        """Return the change that creates a queue. `starts` has the first offsets of some partitions."""
+        """Build the first state change of a new queue, which creates the queue when committed.
+
+        `starts` has the offset at which to begin reading, for the partitions where that is known.
+        """
         head = QueueHead(
             name=name,
             queue_id=self._random.getrandbits(64),

@@ -90,9 +90,9 @@ class DeadLetterSender:
                 await asyncio.sleep(RETRY_S)
 
     async def _begin_batch(self) -> None:
-        """Choose the next dead messages and a new producer epoch.
+        """Choose the next messages to dead-letter, and the producer epoch with which to send them.
 
-        The caller commits both before sending.
+        The caller commits both choices before sending, so that a retry after a failover is recognized.
         """
         queue = self._dispatcher
         name = self._dispatcher.config.dead_letter_topic
@@ -116,7 +116,7 @@ class DeadLetterSender:
             )
 
     async def _send_batch(self) -> None:
-        """Append the committed batch to the dead-letter topic, and close its messages."""
+        """Append the chosen messages to the dead-letter topic, and remove them from the queue."""
         queue = self._dispatcher
         ids = sorted(self._dispatcher.open_messages.by_phase[SENDING])
         topic = self._topic_access.view.topic_by_id(queue.head.outbox.topic_id)

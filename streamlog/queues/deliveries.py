@@ -31,7 +31,10 @@ CHECKED_ROWS_MAX: Final = 2_000
 
 
 class DeliveredRun(NamedTuple):
-    """Consecutive messages of one lease. The fields are those of `pb.DeliveredMessages`."""
+    """Consecutive messages of one lease, with their records, ready to be sent to a worker.
+
+    The fields are those of `pb.DeliveredMessages`.
+    """
 
     topic: str
     partition: int
@@ -46,7 +49,11 @@ class DeliveredRun(NamedTuple):
 
 
 class DeliveryBuilder:
-    """Adds the records to one queue's leases. It calls `on_change` when it drops or releases any."""
+    """Reads the records of one queue's leased messages, so that they can be sent to a worker.
+
+    It calls `on_change` when it drops a message whose record is gone, or releases a lease that it
+    cannot deliver.
+    """
 
     def __init__(
         self,
@@ -126,10 +133,11 @@ class DeliveryBuilder:
             self._on_change()
 
     async def _read_records(self, leases: Iterable[RowLease]) -> dict[int, list[ExistingRecords]]:
-        """Return the records by the id of their row.
+        """Read the records of leased messages, and return them by the first message id of each lease.
 
-        Leases in an unreadable partition are released, so that they do not delay the others. So are
-        those whose last message was closed meanwhile, because its offset may have been reused.
+        Leases in an unreadable partition are released, so that they do not delay the others. A lease
+        whose last message has left the queue meanwhile is released too, because its offset may have
+        been reused.
         """
         by_partition: dict[PartitionId, list[RowLease]] = {}
         for each in leases:
@@ -157,7 +165,11 @@ class DeliveryBuilder:
     def _deliver_redriven(
         self, lease: RowLease, topic: str, stored: ExistingRecords, only: PartitionFilter
     ) -> DeliveredRun | None:
-        """Return a message that may be a redriven dead letter, unless this worker must not get it."""
+        """Build the delivery of a message that may be a redriven dead letter, from its original record.
+
+        Return None if the queue no longer reads the original topic, or the worker does not accept the
+        original partition.
+        """
         (record,) = stored.records
         name, partition, offset, original = original_of(
             self._dispatcher, topic, lease.message, record

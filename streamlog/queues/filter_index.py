@@ -56,6 +56,8 @@ _Edges = dict[FilterSubject, dict[ComparisonKind, ConditionTable[Any, "_Node"]]]
 
 @dataclass(slots=True, eq=False)
 class _Node:
+    """A node of the tree of filter conditions. Each edge to a child is one condition."""
+
     parent: _Node | None = None
     condition: FilterCondition | None = None
     """The edge that leads here. Only the root has none."""
@@ -68,7 +70,7 @@ class _Node:
     """The filters whose paths end here, by their serialized form."""
 
     def get_or_add_child(self, condition: FilterCondition) -> _Node:
-        """Return the child at the end of this edge, which is added if necessary."""
+        """Return the child that a record reaches if it meets `condition`, and add it if it is missing."""
         kind, subject, operand = condition
         tables = self._edges_of(kind).setdefault(subject, {})
         table = tables.get(kind) or tables.setdefault(kind, _TABLES[kind]())
@@ -90,7 +92,7 @@ class _Node:
     def children_for(
         self, values: Mapping[FilterSubject, Sequence[bytes]]
     ) -> Iterator[Iterator[_Node]]:
-        """Yield the children whose edges hold for a record, table by table."""
+        """Yield the children whose conditions a record's values meet, grouped by condition table."""
         for subject in min(self.edges, values, key=len):
             if subject in self.edges and subject in values:
                 for table in self.edges[subject].values():
@@ -105,6 +107,8 @@ class _Node:
 
 @dataclass(slots=True, eq=False)
 class _Leaf:
+    """One record filter in the tree of conditions, with the members that use it."""
+
     parent: _Node
     serialized: bytes
     record_filter: RecordFilter
@@ -112,9 +116,9 @@ class _Leaf:
 
 
 class FilterIndex(Generic[Member]):
-    """Finds the members that want a record.
+    """Finds which members, such as waiting queue readers, have a filter that a record passes.
 
-    Each member has filters, of which the record must pass one.
+    A member may have several filters, and wants a record that passes any of them.
     """
 
     def __init__(self) -> None:
@@ -188,7 +192,10 @@ class FilterIndex(Generic[Member]):
 
 @dataclass(slots=True)
 class _Search:
-    """The state of one look-up. It skips each subtree whose members have all been found."""
+    """The state of one search for the members that some records match.
+
+    The search skips each subtree whose members have all been found.
+    """
 
     found: dict[Any, None]
     steps_left: int

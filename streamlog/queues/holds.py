@@ -44,7 +44,7 @@ def retention_holds_of(state: QueueStates, view: ClusterView) -> HoldsResponse:
 
 
 class RetentionHolds:
-    """Collects the retention holds of all queues in the cluster, for one node's retention."""
+    """Asks all queue coordinators which records they still need, so that retention keeps those."""
 
     def __init__(self, view: ClusterView, calls: PartitionLeaderCalls) -> None:
         self._view = view

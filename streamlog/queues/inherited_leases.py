@@ -28,9 +28,10 @@ _NEVER_REPORTS: Final = (1 << 64) - 1
 
 
 class InheritedLeases:
-    """Resolves the early leases that one queue's former coordinator may have granted.
+    """After a failover, finds out which messages the former coordinator delivered without a commit.
 
-    It calls `on_change` when all of them are accounted for.
+    Reconnecting workers report the messages that they hold, and the others are requeued. `on_change` is
+    called once that is done.
     """
 
     def __init__(
@@ -56,12 +57,19 @@ class InheritedLeases:
         return self._reservation.inherited_until_ms is not None
 
     def on_worker_reported(self, consumer_id: int) -> None:
-        """Record that the worker of a former stream has claimed all messages that it got there."""
+        """Record that a worker has claimed all messages that it got from the former coordinator.
+
+        `consumer_id` is the id that its Consume stream had there.
+        """
         self._reservation.unreported_consumers.pop(consumer_id, None)
         self.give_up_on(consumer_id)
 
     def give_up_on(self, consumer_id: int) -> None:
-        """Stop waiting for a worker that will claim nothing more, but may have seen more messages."""
+        """Stop waiting for a worker of the former coordinator to report which messages it holds.
+
+        Unless the worker has reported, the unclaimed messages are later marked as redelivered, because
+        it may have seen them.
+        """
         if consumer_id in self._reservation.unreported_consumers:
             # A later coordinator's worker has the same id, and its report must not erase the doubt.
             self._reservation.unreported_consumers[_NEVER_REPORTS] = None
@@ -70,9 +78,11 @@ class InheritedLeases:
             self._all_reported.notify()
 
     async def read_reserved_for(self, leases: Iterable[LeasedRange]) -> None:
-        """Open the messages of these leases if they are reserved but unread. Raises StreamlogError.
+        """Read the messages that a worker's receipts name, if this coordinator has not read them yet.
 
-        It reads no further, because a later record may belong to a transaction that waits for this.
+        The former coordinator may have delivered them without a commit. Nothing beyond them is read,
+        because a later record may belong to a transaction that is waiting for this call. Raises
+        StreamlogError.
         """
         early = [ids for ids, lease in leases if lease == EARLY_LEASE]
 
@@ -83,7 +93,10 @@ class InheritedLeases:
             await self._intake.read_reserved(has_unread)
 
     async def run(self) -> None:
-        """Wait for the reports or for the end of the leases, and release what nobody holds."""
+        """Wait until the former coordinator's workers have reported, or their leases have ended.
+
+        Then requeue the messages that were reserved for those workers, and that none has claimed.
+        """
         await self._wait_for_reports(CLOCK_DRIFT_FACTOR * RESERVATION_WINDOW_MS / 1_000)
         while self._reservation.offsets:
             try:

@@ -49,7 +49,7 @@ CATCH_UP_S: Final = 2.0
 END_POLL_S: Final = 2.0
 """How often a queue that is behind asks for the bounds of its partitions."""
 POLLS_PER_SKIP: Final = 15
-"""The number of ENDS_S intervals after which the cursors move past records that the filters left out."""
+"""After this many END_POLL_S intervals, the cursors move past records that the filters left out."""
 UNKNOWN_START: Final = -1
 """The placeholder for a log's start that is not known yet. It is below every real offset."""
 FIRST_RETRY_S: Final = 0.05
@@ -60,7 +60,10 @@ _LOG = logging.getLogger(__name__)
 
 
 class TopicIntake:
-    """Runs the readers of one queue and passes their records to its dispatcher."""
+    """Reads one queue's topics, and passes their records to the queue's dispatcher as messages.
+
+    It runs one reader task for each partition and priority level.
+    """
 
     def __init__(
         self,
@@ -139,16 +142,19 @@ class TopicIntake:
 
     @property
     def cluster_supports_runs(self) -> bool:
-        """Whether all nodes understand runs and reservations."""
+        """Whether the cluster version lets queues store message ranges and deliver before a commit."""
         return self._topic_access.view.has_version(VERSION_WITH_QUEUE_RUNS)
 
     @property
     def cluster_supports_recipients(self) -> bool:
-        """Whether every coordinator keeps the list of a queue's recipients up to date."""
+        """Whether the cluster version lets a queue store which nodes may have its unsettled messages."""
         return self._topic_access.view.has_version(VERSION_WITH_QUEUE_RECIPIENTS)
 
     def wake_readers(self) -> None:
-        """Wake the waiting readers, which first skip the records that the filters left out."""
+        """Wake the readers that wait at the end of a partition.
+
+        Each first moves past the records that arrived meanwhile and did not pass the queue's filters.
+        """
         for sleeper in list(self._waiting_readers):
             self._tails.wake(sleeper)
 
@@ -175,13 +181,13 @@ class TopicIntake:
 
     @property
     def waits_for_room(self) -> bool:
-        """Whether a reader may be waiting for `wake_readers_with_room`."""
+        """Whether a reader may be waiting until the queue has room for more unfinished messages."""
         return any(map(asyncio.Lock.locked, self._level_locks.values())) or bool(
             self._dispatcher.postponed
         )
 
     def wake_readers_with_room(self) -> None:
-        """Wake the readers of each level that has room again."""
+        """Wake the readers of each priority level that has room for more unfinished messages again."""
         if not self._is_polling_ends:
             self._start_polling_ends()
         if self._dispatcher.postponed and not self._is_resuming and self._next_postponed_key():
@@ -215,9 +221,9 @@ class TopicIntake:
         return key is not None
 
     async def read_reserved(self, is_needed: Callable[[], bool] = lambda: True) -> None:
-        """Read the reserved offsets that exist and are needed, whether there is room or not.
+        """Read the offsets that were reserved for delivery before a commit, even if the queue is full.
 
-        Raises StreamlogError.
+        Stop at the end of each log, or when `is_needed` returns False. Raises StreamlogError.
         """
         reserved = self._dispatcher.reservation.offsets
         for partition in list(reserved):
@@ -241,7 +247,7 @@ class TopicIntake:
                 raise leader_unavailable_error("this node does not know the queue's topics yet")
 
     def has_reached(self, ends: Mapping[PartitionId, int]) -> bool:
-        """Return whether every reader has reached these ends or has no room to continue."""
+        """Return whether each reader has reached its partition's offset in `ends`, or has no room."""
         return not self._next_postponed_key() and all(
             self._cursor_of_level(at, level) >= ends.get(at, 0)
             or not self._dispatcher.open_messages.room(level[0])
@@ -260,7 +266,11 @@ class TopicIntake:
         return any(self._has_holes.get(at) for at in self._dispatcher.cursors)
 
     def next_unread(self, partition: PartitionId) -> list[tuple[int, int]]:
-        """Return the offset and, roughly, the timestamp of each level's and key's next unread record."""
+        """Return the offset and the rough timestamp of each record at which reading will continue.
+
+        There is one for each priority level that is behind, and one for each range of postponed
+        messages.
+        """
         cursor = self._dispatcher.cursors[partition]
         end = self.ends.get(partition, 0)
         stopped = self._read_until_ms.get(partition, {}).items()
@@ -301,10 +311,11 @@ class TopicIntake:
         self._tasks.start(self._poll_ends(), "ends of topics")
 
     async def _poll_ends(self) -> None:
-        """Ask for the bounds of the logs while the queue is behind.
+        """Keep fetching the start and end offsets of the queue's partitions while the queue is behind.
 
-        Only the readers that wait at the end of a log learn of new records by themselves. For a queue
-        without filters that is not behind, this ends. A read, a round or a change starts it again.
+        That is needed because only a reader at the end of a log learns of new records by itself. The
+        task ends once a queue without filters has caught up. The queue's next read, round or change of
+        definition starts it again.
         """
         for turn in count(self._dispatcher.head.queue_id):  # The queues do not all skip at once.
             await asyncio.sleep(END_POLL_S)
@@ -394,12 +405,12 @@ class TopicIntake:
                 pause_s = min(2 * pause_s, RETRY_S_MAX)
 
     def _next_postponed_key(self) -> PartitionKey | None:
-        """Return the next key whose postponed messages can be read now."""
+        """Return the next key whose skipped messages the queue now has room to read, if any."""
         due = () if self._dispatcher.held_reason else self._dispatcher.postponed.keys_with_room()
         return next((key for key in due if key[0][0] in self._filters), None)
 
     async def _resume_keys(self) -> None:
-        """Read postponed messages again, one key at a time, for as long as a key has room."""
+        """Read the messages that were skipped because their keys were backed up, while there is room."""
         postponed = self._dispatcher.postponed
         while key := self._next_postponed_key():
             postponed.move_to_back(key)
@@ -416,7 +427,10 @@ class TopicIntake:
         self._is_resuming = False
 
     def _resume_from(self, partition: PartitionId, start: int) -> None:
-        """Reread up to TURN_RECORDS offsets, for all keys whose postponed messages begin among them."""
+        """Reread up to TURN_RECORDS_MAX offsets from `start`, to find the skipped messages of any keys.
+
+        This covers each key whose postponed messages begin within those offsets.
+        """
         queue = self._dispatcher
         filters = self._filters[partition[0]]
         offsets = range(start, start + TURN_RECORDS_MAX)
@@ -461,9 +475,10 @@ class TopicIntake:
     def _read_now(
         self, partition: PartitionId, level: range, offset: int, bounds: tuple[int, int]
     ) -> int:
-        """Read for a reader that waits at `offset`, and return the offset that it reaches.
+        """Read cached records on behalf of a reader that waits at `offset`, and return its new offset.
 
-        Nothing is read if another partition's turn comes first, or if the cursor is elsewhere.
+        Nothing is read if it is another partition's turn, or if the queue's read position is no longer
+        `offset`.
         """
         if (
             self._level_locks[level[0]].locked()
@@ -476,7 +491,10 @@ class TopicIntake:
         return self._cursor_of_level(partition, level)
 
     def _skip_filtered(self, partition: PartitionId, start: int, end: int) -> None:
-        """Move past records that passed no filter, unless the levels are at different offsets."""
+        """Advance a partition's read position past records that did not pass the queue's filters.
+
+        The position stays if any priority level is at another offset than `start`.
+        """
         if partition in self._dispatcher.cursors:
             self.ends[partition] = max(end, self.ends.get(partition, 0))
         if self._dispatcher.cursors.get(partition) == (start,) * PRIORITY_LEVELS_MAX:
@@ -517,7 +535,10 @@ class TopicIntake:
         self._starts[partition] = start
 
     def _skip_control_entries(self, partition: PartitionId, level: range) -> bool:
-        """Move a level's cursor past control entries and holes, and return whether it has moved."""
+        """Advance a priority level's read position past offsets without records. Return if it moved.
+
+        Such offsets are control entries and the holes of removed or aborted records.
+        """
         before = self._cursor_of_level(partition, level)
         self._open_cached_records(partition, level, room=0)
         if has_moved := self._cursor_of_level(partition, level) > before:
@@ -533,7 +554,7 @@ class TopicIntake:
             )
 
     def _open_cached_records(self, partition: PartitionId, level: range, room: int) -> None:
-        """Open up to `room` messages from the cached batches, and move the level's cursor."""
+        """Add up to `room` cached records to the queue as messages, and advance the read position."""
         queue = self._dispatcher
         offset = self._cursor_of_level(partition, level)
         now = self._now()
@@ -584,10 +605,10 @@ class TopicIntake:
         rows: list[MessageRange],
         room: int,
     ) -> tuple[int, int, int]:
-        """Add records of a batch to `rows`.
+        """Turn a batch's records at these offsets into message ranges, and append those to `rows`.
 
-        Return the next offset, the number of records that were added or filtered, and the room that
-        is left.
+        Only records of the priority level that pass the filters are taken. Return the next offset, the
+        number of records that were taken or filtered out, and the room that is left.
         """
         queue = self._dispatcher
         filters = self._filters[partition[0]]
@@ -620,7 +641,7 @@ class TopicIntake:
         return offsets.start + len(records), seen, room
 
     def _priority_levels(self) -> list[range]:
-        """Return the priorities of each level."""
+        """Return the range of message priorities that each of the queue's priority levels covers."""
         top = self._dispatcher.config.priority_levels - 1
         return [*(range(n, n + 1) for n in range(top)), range(top, PRIORITY_LEVELS_MAX)]
 

@@ -36,7 +36,10 @@ _LEASE_OPTIONS: Final = LeaseOptions(
 
 
 class LocalWorker(QueueReceiver):
-    """A worker at the queue's coordinator. It pulls messages, and never waits among the receivers."""
+    """Lets the messaging core lease and settle a queue's messages directly, at the coordinator.
+
+    It takes messages on request, and never joins the Receive calls and Consume streams that wait.
+    """
 
     consumer_id = LOCAL_WORKER_ID
     has_session_leases = True
@@ -151,9 +154,11 @@ class LocalWorker(QueueReceiver):
     def list_unfinished(
         self, at: PartitionId, start: int, count: int
     ) -> list[tuple[MessageRange, DeliveryState, tuple[int, ...]]]:
-        """Return the first `count` open or unread offsets from `start` on, in a queue of one partition.
+        """Describe the first `count` unfinished messages from offset `start` on.
 
-        An unread offset comes with the offset that each priority has reached.
+        The queue must read only one partition. Each message comes with its delivery state. A message
+        that the queue has not read yet also comes with the partition's read position, which has an
+        offset for each priority.
         """
         held = self._dispatcher.open_messages
         cursor = self._dispatcher.cursors.get(at, (0,))
@@ -198,7 +203,7 @@ class LocalWorker(QueueReceiver):
 
     @property
     def is_paused(self) -> bool:
-        """Whether the queue is held, or has messages that wait for another attempt to read them."""
+        """Whether the queue is suspended or throttled, or has messages that wait for a retry."""
         is_held = self._dispatcher.next_delivery_ms > self._workers.current_time().monotonic_ms
         return is_held or bool(self._dispatcher.open_messages.counts[DELAYED])
 
@@ -226,7 +231,10 @@ class LocalWorker(QueueReceiver):
     def settle(
         self, receipts: Sequence[bytes], disposition: pb.Disposition, delay_ms: int = 0
     ) -> None:
-        """Settle messages. An acknowledgement counts even after another delivery."""
+        """Acknowledge, reject or requeue messages.
+
+        An acknowledgement takes effect even if the message has been delivered again since.
+        """
         queue = self._dispatcher
         now = self._workers.current_time()
         if disposition == pb.DISPOSITION_REJECT and not queue.config.dead_letter_topic:
@@ -265,9 +273,10 @@ class LocalWorker(QueueReceiver):
         return min([*offsets, *self._dispatcher.cursors.get(partition, (0,))])
 
     def waiting_rows(self) -> list[tuple[MessageRange, tuple[int, ...]]]:
-        """Return the ready and delayed rows, and one row for each partition's unread offsets.
+        """Return the ranges of all messages that wait for a worker, including those not read yet.
 
-        A row of unread offsets comes with the offset that each priority has reached.
+        Each partition's unread offsets form one range. That range comes with the partition's read
+        position, which has an offset for each priority.
         """
         queue = self._dispatcher
         by_phase = self._dispatcher.open_messages.by_phase

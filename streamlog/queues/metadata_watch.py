@@ -15,7 +15,7 @@ from streamlog.queues.topic_access import TopicAccess
 
 
 class WatchedSubject(Enum):
-    """The subjects that can be watched besides topics: the ACLs, or any change at all."""
+    """The cluster metadata that a queue can watch besides its topics: the ACLs, or everything."""
 
     POLICY = auto()
     EVERYTHING = auto()
@@ -30,6 +30,8 @@ _STALE: Final = object()
 
 @dataclass(slots=True)
 class _Entry:
+    """One watched piece of metadata, with its last seen value and the callbacks that watch it."""
+
     last_value: object
     """The value that all followers have seen, or _STALE if they may have seen different ones."""
     followers: dict[MetadataCallback, None] = field(default_factory=dict)
@@ -46,7 +48,11 @@ class MetadataWatch:
         self._mark = self._view.topic_changes.change_count
 
     def watch(self, follower: MetadataCallback, subjects: Iterable[Subject]) -> None:
-        """Replace the subjects that a callback watches. Its owner has just read their current values."""
+        """Set the topics and other metadata on whose change a callback is called.
+
+        This replaces the callback's earlier subjects. The caller must just have read their current
+        values.
+        """
         self.unwatch(follower)
         self._subjects[follower] = dict.fromkeys(subjects)
         for subject in self._subjects[follower]:
@@ -57,7 +63,7 @@ class MetadataWatch:
                 entry.last_value = _STALE
 
     def unwatch(self, follower: MetadataCallback) -> None:
-        """Stop calling a callback."""
+        """Stop notifying a callback of any change of the metadata."""
         for subject in self._subjects.pop(follower, ()):
             del (followers := self._entries[subject].followers)[follower]
             if not followers:

@@ -120,8 +120,9 @@ class RunningQueue:
         return self._dispatcher.open_messages.count
 
     async def run(self) -> None:
-        """Run until the queue is deleted or a change is refused. Raises the error of a failed
-        commit.
+        """Run the queue's main loop, until the queue is deleted or the log rejects one of its changes.
+
+        Raises the error of a failed commit.
         """
         try:
             self._topic_access.on_recovery[self._intake.on_forced_recovery] = None
@@ -171,7 +172,7 @@ class RunningQueue:
         return [ids for ids, _ in leases if ids.start != FOREIGN_MESSAGE_ID]
 
     def acknowledge(self, ids: Iterable[range]) -> None:
-        """Close messages, whichever worker has them now. The caller commits the change."""
+        """Acknowledge messages by id, whichever worker has them now. The caller commits the change."""
         self._dispatcher.total_increments["acknowledged"] += sum(
             map(self._dispatcher.drop_messages, ids)
         )
@@ -290,7 +291,10 @@ class RunningQueue:
     # Rounds.
 
     async def _run_round(self) -> bool:
-        """Make the decisions that are due, and commit them if it is time. Return whether to continue."""
+        """Process timers, lease messages to waiting workers, and commit the changes if that is due.
+
+        Return whether the queue keeps running.
+        """
         if self._commits.task_failure is not None:
             raise self._commits.task_failure
         queue = self._dispatcher

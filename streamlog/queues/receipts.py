@@ -25,7 +25,7 @@ LeasedRange = tuple[range, int]
 
 
 def encode_receipts(queue_id: int, ids: range, lease: int) -> list[bytes]:
-    """Return the receipt of each message."""
+    """Return the receipt of each message in a lease, by which a worker later settles the message."""
     return list(map(_RECEIPT.pack, repeat(queue_id), ids, repeat(lease)))
 
 
@@ -35,7 +35,10 @@ def message_key_of(receipt: bytes) -> bytes:
 
 
 def decode_receipts(receipts: Sequence[bytes], own_queue_id: int) -> list[LeasedRange]:
-    """Decode receipts, and join those of consecutive messages. Raises INVALID_REQUEST."""
+    """Decode receipts into ranges of consecutive message ids, each with its lease number.
+
+    Raises INVALID_REQUEST for a malformed receipt.
+    """
     if not {*map(len, receipts)} <= {_RECEIPT.size}:
         wrong = next(each for each in receipts if len(each) != _RECEIPT.size)
         why = f"the receipt {wrong[:32]!r} was not issued by Receive or Consume"
@@ -58,7 +61,10 @@ def decode_receipts(receipts: Sequence[bytes], own_queue_id: int) -> list[Leased
 def checked_settlements(
     settlements: Sequence[pb.Settlement], queue: QueueDispatcher
 ) -> list[tuple[LeasedRange, pb.Settlement]]:
-    """Validate settlements, and pair each of their leases with its settlement. Raises INVALID_REQUEST."""
+    """Validate a worker's settlements, and pair each leased range that they name with its settlement.
+
+    Raises INVALID_REQUEST.
+    """
     count = sum([len(each.receipts) or 1 for each in settlements])
     check_range("the number of receipts", count, 1, SETTLE_RECEIPTS_MAX)
     found: list[tuple[LeasedRange, pb.Settlement]] = []

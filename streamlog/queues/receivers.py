@@ -38,7 +38,10 @@ class QueueReceiver(ABC):
 
     @abstractmethod
     def accept_leases(self, leases: Sequence[RowLease], lease_ms: int, now_ms: float) -> None:
-        """Accept leases, which may be none. The receiver has stopped waiting, and may wait again."""
+        """Take the messages that were leased to this receiver, which may be none.
+
+        The receiver has been removed from the waiting receivers, and may join them again.
+        """
 
 
 class ServeResult(NamedTuple):
@@ -70,7 +73,7 @@ class WaitingReceivers:
         self._non_waiting.pop(receiver, None)
 
     def any_accepts_offer(self) -> bool:
-        """Return whether a waiting receiver accepts one of the offered messages."""
+        """Return whether a message is deliverable from a partition that a waiting receiver accepts."""
         has_offers = self._dispatcher.open_messages.has_offers
         return has_offers() and any(has_offers(each.partitions) for each in self.waiting)
 
@@ -96,9 +99,9 @@ class WaitingReceivers:
         return ServeResult(has_leased=rows > 0, has_more=False)
 
     def serve_early(self, now: ClockReading) -> None:
-        """Lease messages without a commit, as far as the reservation allows it.
+        """Lease reserved messages to the waiting streams in order, without waiting for a commit.
 
-        It stops at the first receiver that it cannot serve, so that none is passed over.
+        Stop at the first receiver that cannot be served this way, so that no receiver is passed over.
         """
         queue = self._dispatcher
         while self.waiting and queue.open_messages.has_offers():

@@ -1,7 +1,7 @@
 """Keeps track of the nodes to which a queue's `LocalWorker` passes messages.
 
 The queue's head lists these *recipients*. The next coordinator can therefore resume as soon as each
-of them has reported the messages that it holds. It waits GRACE_MS for one that does not report.
+of them has reported the messages that it holds. It waits RECIPIENT_GRACE_MS for one that does not.
 
 Invariant: a link gets its first message only after a commit that lists its node. That commit also
 keeps a deposed coordinator from delivering to a node that has already reported to the next one.
@@ -24,10 +24,14 @@ _UNKNOWN_RECIPIENT: Final = 0
 
 
 class RecipientNodes:
-    """The nodes that may hold a queue's messages. Each is known by its *member*, a random process id."""
+    """Tracks the nodes whose messaging clients may have unsettled messages of one queue.
+
+    After a failover, the next coordinator waits for these nodes to report their messages. A node is
+    identified by its *member* id, which is random for each process.
+    """
 
     def __init__(self, queue: QueueDispatcher, workers: QueueWorkers, intake: TopicIntake) -> None:
-        """Begin to wait for the former coordinator's recipients, if they may hold any messages."""
+        """Start waiting for the nodes to which the former coordinator may have delivered messages."""
         self._dispatcher = queue
         self._workers = workers
         self._intake = intake
@@ -47,37 +51,40 @@ class RecipientNodes:
 
     @property
     def are_awaited(self) -> bool:
-        """Whether a recipient of the former coordinator may still claim messages."""
+        """Whether a node may still claim messages that it got from the former coordinator."""
         return self._timer is not None
 
     @property
     def are_committed(self) -> bool:
-        """Whether the next coordinator would wait for all present recipients."""
+        """Whether the list of nodes is committed, so that the next coordinator would wait for each."""
         return self._workers.commits.committed_revision >= self._listed_revision
 
     def add(self, member: int, link: int) -> None:
-        """Add a link that holds messages, or is about to get some."""
+        """Record that a node's link to the queue has unsettled messages, or is about to get some."""
         if (member, link) not in self._links:
             self._links.add((member, link))
             self._listed_revision = self._workers.commits.next_revision
             self._store_in_head()
 
     def remove(self, member: int, link: int) -> None:
-        """Remove a link whose messages have been settled."""
+        """Record that a node's link to the queue no longer has unsettled messages."""
         if (member, link) in self._links:
             self._links.remove((member, link))
             self._store_in_head()
             self._workers.commits.request_commit()
 
     def on_node_reported(self, member: int) -> None:
-        """Record that a node has claimed all its messages, and now ignores the former coordinator."""
+        """Record that a node has claimed all messages that it got from the former coordinator.
+
+        The node ignores that coordinator from then on.
+        """
         if member in self._awaited:
             self._awaited.remove(member)
             if not self._awaited:
                 self._stop_waiting()
 
     def close(self) -> None:
-        """Stop the timer, because the worker has ended."""
+        """Cancel the timer that ends the wait for the former coordinator's nodes."""
         if self._timer is not None:
             self._timer.cancel()
         self._timer = None

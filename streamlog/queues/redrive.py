@@ -49,14 +49,17 @@ class DeadLetterResolver:
         self._now = now
 
     def forget_invalid_offsets(self) -> None:
-        """Forget the resolved offsets that a topic's deletion or recovery has made invalid."""
+        """Forget which dead letters were redriven or purged, where their offsets are no longer valid.
+
+        That happens when the dead-letter topic is deleted, or a forced recovery truncates it.
+        """
         for at in list(self._dispatcher.resolved):
             if self._topic_access.is_deleted(at[0]):
                 self._dispatcher.set_resolved(at, ResolvedOffsets())
             self.on_forced_recovery(at)
 
     def on_forced_recovery(self, at: PartitionId) -> None:
-        """Mark the offsets that a forced recovery reuses as unresolved."""
+        """Forget the redrives and purges at the offsets that a forced recovery has cut off and reuses."""
         queue = self._dispatcher
         recoveries = self._topic_access.recoveries.get(at, ())
         if at not in queue.resolved:
@@ -70,7 +73,7 @@ class DeadLetterResolver:
             queue.total_increments["deleted"] += queue.truncate_partition(at, recoveries[epoch])
 
     async def describe(self) -> pb.ResolvedDeadLetters:
-        """Return the resolved offsets of the dead-letter topic. Raises StreamlogError."""
+        """Return the offsets of the redriven or purged dead letters. Raises StreamlogError."""
         if not (name := self._dispatcher.config.dead_letter_topic):
             return pb.ResolvedDeadLetters()
         if (topic := self._topic_access.view.topic(name)) is None:
@@ -85,7 +88,10 @@ class DeadLetterResolver:
         return response
 
     async def resolve(self, request: pb.ResolveDeadLettersRequest) -> pb.ResolveDeadLettersResponse:
-        """Redrive or purge as many of the dead letters as fit. A refused request changes nothing."""
+        """Redrive or purge the requested dead letters, as many as the queue's limits allow.
+
+        A request that is refused changes nothing.
+        """
         queue = self._dispatcher
         at = self._partition_of(request)
         start, messages = await self._read_dead_letters(at, request)
@@ -132,7 +138,10 @@ class DeadLetterResolver:
     async def _read_dead_letters(
         self, at: PartitionId, request: pb.ResolveDeadLettersRequest
     ) -> tuple[int, list[MessageRange | None]]:
-        """Return the log's start and messages for the first letters, with None for deleted ones."""
+        """Read the first dead letters that a request names, and describe each as a queue message.
+
+        Return the partition's start offset and those messages, with None for each deleted dead letter.
+        """
         end = await self._topic_access.end_offset(at)
         for letter in request.letters:
             check_range("offset", letter.offset, 0, end - 1)

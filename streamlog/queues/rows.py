@@ -26,7 +26,10 @@ STEP_MESSAGES: Final = 2_000
 def try_make_run(
     at: PartitionId, offset: int, batch: DecodedBatch, records: Sequence[Record]
 ) -> MessageRange | None:
-    """Return a run for these records, or None if one expires or differs too much in size or time."""
+    """Return one `MessageRange` for these consecutive records, or None if they cannot share one.
+
+    They cannot if one has an expiry time, or if their sizes or timestamps differ too much.
+    """
     largest = max(map(Record.ByteSize, records))
     times_ms = batch.timestamps_ms(records)
     if (
@@ -39,7 +42,7 @@ def try_make_run(
 
 
 def append_or_merge_row(rows: list[MessageRange], row: MessageRange) -> None:
-    """Append a row, or join it to the run that it continues."""
+    """Append a range of messages to `rows`, or merge it into the last range if it continues that."""
     if row.run and rows and (last := rows[-1]).run and last.offset + last.run == row.offset:
         smaller, larger = sorted((last.size_bytes, row.size_bytes))
         is_close = abs(row.timestamp_ms - last.timestamp_ms) <= RUN_SPAN_MS
@@ -52,8 +55,9 @@ def append_or_merge_row(rows: list[MessageRange], row: MessageRange) -> None:
 def message_from_record(
     at: PartitionId, offset: int, timestamp_ms: int, record: Record, priority: int
 ) -> MessageRange:
-    """Build the message for a record. A collision of key hashes only makes two keys wait for each
-    other.
+    """Return the queue's description of one record, with its key's hash, priority and expiry.
+
+    A collision of key hashes is harmless. It only makes two keys wait for each other.
     """
     return MessageRange(
         *at,
@@ -80,13 +84,16 @@ def priority_of(record: Record) -> int:
 
 
 def enumerate_records(parts: Sequence[ExistingRecords]) -> Iterator[tuple[int, tuple[Record, int]]]:
-    """Yield the index in its row of each stored record, with the record and its timestamp."""
+    """Yield each existing record of a message range with its timestamp, and its index in the range."""
     for skipped, records, timestamps_ms in parts:
         yield from enumerate(zip(records, timestamps_ms, strict=True), skipped)
 
 
 def drop_missing(queue: QueueDispatcher, topic_access: TopicAccess, ids: range) -> int:
-    """Close messages of one row whose records were just found missing, and return their number."""
+    """Drop the messages whose records were just found to be deleted, and return their number.
+
+    The ids must lie within one of the queue's message ranges.
+    """
     is_cleaned = False
     if (row := queue.open_messages.row_of(ids.start)) is not None:
         message = queue.open_messages.messages[row]
@@ -104,7 +111,7 @@ def messages_of_keys(
     key_hashes: Container[int],
     filters: Sequence[RecordFilter],
 ) -> tuple[int, list[MessageRange]]:
-    """Scan cached records for these keys.
+    """Scan a partition's cached records for the messages with these key hashes.
 
     Return the offset where the scan ended, and the messages found.
     """
@@ -123,7 +130,10 @@ def messages_of_keys(
 
 
 async def split_some_runs(queue: QueueDispatcher, topic_access: TopicAccess) -> None:
-    """Split some runs into single messages with keys and priorities. Raises StreamlogError."""
+    """Split a batch of a queue's message ranges into single messages with keys and priorities.
+
+    This reads their records again. Raises StreamlogError.
+    """
     rows = {}
     left = STEP_MESSAGES
     for id_ in queue.open_messages.runs:

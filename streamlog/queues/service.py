@@ -72,6 +72,8 @@ _LEADERSHIP_REASONS: Final = (
 
 
 class _Method(NamedTuple):
+    """How one method of QueueService is parsed, authorized and answered at the coordinator."""
+
     request: type[Message]
     answer: Callable[[RunningQueue, Any, Owner], Awaitable[Message]] | None
     """The function that answers the call. It is None for CreateQueue, which has no queue yet."""
@@ -142,9 +144,10 @@ class QueueService(CoordinatorForwarder[QueueCoordinator]):
     # At the node that took the call.
 
     async def forward(self, name: str, call: IncomingCall, data: bytes) -> bytes:
-        """Forward a call, and check the topic permissions that the coordinator asks for.
+        """Forward a client's call to the queue's coordinator, and return the serialized response.
 
-        The caller's permission on the queue itself must already have been checked.
+        The caller's permissions on the queue's topics are checked here, once the coordinator has named
+        those. The permission on the queue itself must already have been checked.
         """
         request: Any = parse(_METHODS[name].request, data)
         check_queue_name(queue := request.queue)
@@ -192,7 +195,10 @@ class QueueService(CoordinatorForwarder[QueueCoordinator]):
     async def _release_messages(
         self, to: PartitionId, queue: str, topics: list[str], sent: bytes
     ) -> None:
-        """Release the messages of a response that its caller may not get, before they time out."""
+        """Requeue the messages of a Receive response whose caller has lost the permission to get them.
+
+        They would otherwise stay leased until their leases time out.
+        """
         if receipts := [each.receipt for each in parse(pb.ReceiveResponse, sent).messages]:
             how = pb.Settlement(receipts=receipts, disposition=pb.DISPOSITION_RELEASE)
             request = pb.SettleRequest(queue=queue, settlements=[how]).SerializeToString()
@@ -266,7 +272,7 @@ class QueueService(CoordinatorForwarder[QueueCoordinator]):
     def _unchecked_permissions(
         self, definition: pb.QueueDefinition, forwarded: Forwarded
     ) -> list[Permission]:
-        """Return the permissions that the definition needs, unless the caller is known to have them."""
+        """Return the topic permissions that the forwarding node has yet to check for a definition."""
         if HOLD_RETENTION in definition.settings:
             require_version(
                 self._view, f"queues with {HOLD_RETENTION}", VERSION_WITH_RETENTION_HOLDS

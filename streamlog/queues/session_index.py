@@ -38,7 +38,10 @@ class _SessionMessages:
 
 
 class SessionIndex:
-    """An index of a queue's open messages by session. The queue then reads ahead up to max.open."""
+    """Indexes a queue's unfinished messages by their Service Bus message session.
+
+    While the index exists, the queue reads ahead as far as its setting max.open allows.
+    """
 
     def __init__(
         self,
@@ -60,7 +63,7 @@ class SessionIndex:
         queue.open_messages.on_phase_change = self._on_phase_change
 
     def close(self) -> None:
-        """Stop following the queue."""
+        """Stop updating the index when the queue's messages change."""
         if self._dispatcher.open_messages.on_phase_change == self._on_phase_change:
             self._dispatcher.open_messages.on_phase_change = None
         self._wake = lambda: None
@@ -84,20 +87,20 @@ class SessionIndex:
         return found
 
     def set_lock(self, session: str, token: int) -> None:
-        """Give a session to the holder with this token, or to nobody if it is 0."""
+        """Lock a message session for the receiver with this token, or unlock it if the token is 0."""
         self.stored.set_lock(session, token)
         if line := self._by_session.get(session):
             self._update_availability(line)
 
     async def catch_up(self) -> None:
-        """Read the session ids of the messages that are open by now. Raises StreamlogError."""
+        """Index the messages that the queue has read since the last call. Raises StreamlogError."""
         for _ in range(len(self._unindexed)):
             while ids := self._unindexed[0]:
                 self._unindexed[0] = ids[await self._index_some(ids) :]
             self._unindexed.popleft()
 
     async def _index_some(self, ids: range) -> int:
-        """Add some of the first of these messages to the index, and return how many."""
+        """Read and index as many of the first of these messages as fit one step. Return how many."""
         held = self._dispatcher.open_messages
         if (row := held.row_of(ids.start)) is None:
             return 1
@@ -150,5 +153,5 @@ class SessionIndex:
 
 
 def session_of_group(group: bytes | None) -> str:
-    """Return the session of a message that has this group id."""
+    """Return the id of the message session for a message's group id, or NO_SESSION if it has none."""
     return group.decode(errors="replace") if group else NO_SESSION

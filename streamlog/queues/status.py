@@ -25,7 +25,7 @@ Producers' timestamps can make it arbitrarily high.
 
 
 class QueueStatusReporter:
-    """Builds the description of one queue from its parts, without changing them."""
+    """Builds the description of a running queue, with its counts and problems, without changing it."""
 
     def __init__(
         self,

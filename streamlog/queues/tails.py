@@ -69,9 +69,11 @@ class PartitionTails:
         self._tails: dict[PartitionId, _Tail] = {}
 
     def join(self, reader: WaitingReader) -> bool:
-        """Add a waiting reader, which the caller must later `wake` or `leave`.
+        """Add a queue's reader to those that wait at the end of its partition.
 
-        Return False if the tail has passed its offset or its start. It must then read by itself.
+        The caller must later pass the reader to `wake` or `leave`. Return False if the shared read is
+        already beyond the reader's offset, or knows a later start of the log. The reader must then read
+        by itself.
         """
         if (tail := self._tails.get(partition := reader.partition)) is None:
             tail = self._tails[partition] = _Tail(reader.offset, reader.known_start)
@@ -90,7 +92,7 @@ class PartitionTails:
         return True
 
     def has_skipped(self, reader: WaitingReader) -> bool:
-        """Return whether the tail has moved past records that the reader's filters left out."""
+        """Return whether records that the reader's filters left out have arrived during its wait."""
         tail = self._tails.get(reader.partition)
         return tail is not None and tail.offset > reader.offset
 
@@ -104,7 +106,7 @@ class PartitionTails:
         reader.woken.set_result(result)
 
     def leave(self, reader: WaitingReader) -> _Tail | None:
-        """Remove a reader, and return its tail, or None if it had left already."""
+        """Remove a waiting reader. Return its partition's shared read, or None if it was not waiting."""
         tail = self._tails.get(reader.partition)
         if tail is None or reader not in tail.readers:
             return None
@@ -155,9 +157,10 @@ def _skip_to(reader: WaitingReader, end: int) -> None:
 
 
 def _readers_to_wake(tail: _Tail, batch: DecodedBatch, end: int) -> list[WaitingReader]:
-    """Return the readers that must read the batch up to `end`.
+    """Return the waiting readers whose filters pass a record of a new batch, up to offset `end`.
 
-    Control entries and holes concern all of them, so that none counts those as filtered records.
+    For a control entry or a hole, return all readers, so that none counts those offsets as filtered
+    records.
     """
     if not batch.records or tail.index is None:
         return list(tail.readers)

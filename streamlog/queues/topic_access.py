@@ -82,7 +82,10 @@ class DecodedBatch(NamedTuple):
     """The records' offset deltas if there are holes between or around them."""
 
     def piece_at(self, offset: int) -> DecodedBatch:
-        """Return the consecutive records, or else the holes, from this offset of a sparse batch."""
+        """Return the part of a batch with holes that begins at `offset`, as a batch of its own.
+
+        The part is either consecutive records or consecutive holes.
+        """
         header = self.header
         deltas = self.deltas
         delta = offset - self.header.base_offset
@@ -122,7 +125,7 @@ class DecodedBatch(NamedTuple):
 
 
 class ExistingRecords(NamedTuple):
-    """Consecutive records of a queue's row that still exist in their topic."""
+    """Consecutive records of a queue's message range that have not been deleted from their topic."""
 
     skipped: int
     """The number of the row's messages that come before the first of these records."""
@@ -133,7 +136,7 @@ class ExistingRecords(NamedTuple):
 class TopicAccess:
     """Reads, caches and appends records for the queues and schedules of a node.
 
-    Its methods do not retry, and they raise the same errors as `LeaderCalls.call`.
+    Its methods do not retry, and they raise the same errors as `PartitionLeaderCalls.call`.
     """
 
     admit_transaction: Callable[[LocalPartition, AppendRequest], Awaitable[None]]
@@ -262,7 +265,7 @@ class TopicAccess:
         return read.start, read.end
 
     async def read_records(self, messages: Sequence[MessageRange]) -> list[list[ExistingRecords]]:
-        """Return the records of each row. Deleted records and holes are left out."""
+        """Read the records of each message range. Deleted records and holes are left out."""
         found: list[list[ExistingRecords]] = []
         starts: dict[PartitionId, int] = {}
         for message in messages:
@@ -296,7 +299,7 @@ class TopicAccess:
         return found
 
     async def next_fenced_append(self, before: Outbox, to: PartitionId) -> Outbox:
-        """Return the producer id and epoch for a new batch.
+        """Return a new producer id and epoch, by which a partition recognizes a retry of the next batch.
 
         Commit the result before calling `append`, and only after the previous batch is stored. Only
         the process that allocated a producer id increments its epoch, because a forced recovery can
@@ -313,7 +316,7 @@ class TopicAccess:
         return Outbox(topic_id=to[0], partition=to[1], producer_id=producer_id, epoch=epoch)
 
     async def append(self, fenced_append: Outbox, records: Sequence[Record]) -> int:
-        """Store the batch once, and return the partition's end.
+        """Append records under a producer epoch that deduplicates retries, and return the end offset.
 
         Each record's `timestamp_delta_ms` is its absolute time.
         """
@@ -327,13 +330,16 @@ class TopicAccess:
         ).end
 
     async def send_append(self, to: PartitionId, request: AppendRequest) -> AppendResponse:
-        """Store a batch once, and return its position. This may change the request's records."""
+        """Send an append request to a partition's leader, which stores a repeated batch only once.
+
+        The call may modify the request's records.
+        """
         return await self._calls.call(to, "Append", request, AppendResponse)
 
     async def append_with_offset(self, to: PartitionId, request: AppendRequest) -> AppendResponse:
-        """Store a batch once, and return its offset and time.
+        """Append a batch like `send_append`, and make sure that the response has its offset and time.
 
-        Raise a retriable error if they are unknown.
+        Raise a retriable error if the leader does not know them.
         """
         if not (stored := await self.send_append(to, request)).HasField("base_offset"):
             raise leader_unavailable_error("the partition's leader is changing")
@@ -364,7 +370,10 @@ class TopicAccess:
         return read
 
     def _evict_replaced(self, partition: PartitionId, header: format_.BatchHeader) -> None:
-        """Evict the other batches that begin within this one, because they would hide it."""
+        """Evict the cached batches that begin within the offsets of a newly read batch.
+
+        A lookup by offset would otherwise find them instead of the new batch.
+        """
         first = (*partition, header.base_offset)
         last = (*partition, header.end_offset - 1)
         for place in list(self._cache_keys.irange(first, last)):
@@ -453,7 +462,10 @@ def _describe_last_batch(partition: LocalPartition, request: AppendRequest) -> A
 async def _describe_earlier_attempt(
     partition: LocalPartition, request: AppendRequest
 ) -> AppendResponse:
-    """Describe the batch of an epoch once that is committed, or confirm that there is none."""
+    """Return where an earlier attempt stored the batch with the request's producer epoch, if it did.
+
+    The answer is given only once that batch is committed, or it is certain that there is none.
+    """
     partition.proposer.flush_producer(request.producer_id)
     if not partition.log.segment_log.state.exact:
         raise leader_unavailable_error("the partition's leader is still finding its producers")
@@ -472,10 +484,11 @@ async def _serve_trim(partition: LocalPartition, request: TrimRequest) -> ReadRe
 
 
 def recovery_cuts(terms: Sequence[tuple[Term, int]], epochs: int, start: int) -> list[int]:
-    """Return the offset at which each forced recovery cut a partition, or else an earlier one.
+    """Return, for each forced recovery of a partition, the offset at which it truncated the log.
 
-    `terms` has the first offset of each term that the Raft log remembers. The history of a cleaned
-    partition begins before them, at `start`, and a cut may lie anywhere in it.
+    Where that offset is no longer known, an earlier one is returned. `terms` has the first offset of
+    each term that the Raft log remembers. The history of a cleaned partition begins before them, at
+    `start`, and a cut may lie anywhere in it.
     """
     cuts = []
     for epoch in range(epochs):
@@ -503,7 +516,7 @@ def _read_response(partition: LocalPartition, end: Offset, frames: bytes = b"") 
 
 
 async def _wait_for_own_transactions(partition: LocalPartition, end: Offset) -> None:
-    """Wait briefly for the nodes' own transactions that block readers below an offset.
+    """Wait briefly until no transaction of the messaging core blocks readers below an offset.
 
     Such a transaction ends within milliseconds, unless something has failed. Meanwhile it would hide
     messages of other clients that are confirmed already.

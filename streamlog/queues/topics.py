@@ -19,7 +19,7 @@ NEW_TOPIC_WAIT_S: Final = 0.5
 
 
 async def require_topics(view: ClusterView, names: Iterable[str]) -> None:
-    """Raise UNKNOWN_TOPIC unless each topic exists or appears within NEW_TOPIC_S."""
+    """Raise UNKNOWN_TOPIC unless each topic exists or appears within NEW_TOPIC_WAIT_S."""
     for name in names:
         with suppress(TimeoutError):
             async with asyncio.timeout(NEW_TOPIC_WAIT_S):

@@ -18,13 +18,13 @@ HOLDS_MAX: Final = 16
 
 
 class TrimHolds:
-    """The holds by which backups delay the trims of the queues that one node coordinates."""
+    """Lets running backups delay the trimming of the topics of the queues that one node coordinates."""
 
     def __init__(self) -> None:
         self._holds: dict[int, tuple[asyncio.Event, asyncio.TimerHandle]] = {}
 
     def hold(self, hold_id: int) -> None:
-        """Begin or renew a hold."""
+        """Block trims under this hold id for HOLD_TIMEOUT_S, or renew such a hold."""
         ended, expiry = self._holds.pop(hold_id, (asyncio.Event(), None))
         if expiry is not None:
             expiry.cancel()
@@ -34,13 +34,16 @@ class TrimHolds:
         self._holds[hold_id] = ended, expiry
 
     def release(self, hold_id: int) -> None:
-        """End a hold, if it exists."""
+        """Stop blocking trims under this hold id. An unknown id is ignored."""
         if hold_id in self._holds:
             ended, expiry = self._holds.pop(hold_id)
             expiry.cancel()
             ended.set()
 
     async def wait(self) -> None:
-        """Wait only for the present holds, so that a series of backups cannot delay a trim forever."""
+        """Wait until the holds that exist now have ended.
+
+        Later holds are ignored, so that a series of backups cannot delay a trim forever.
+        """
         for ended, _ in list(self._holds.values()):
             await ended.wait()

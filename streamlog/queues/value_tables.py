@@ -26,7 +26,10 @@ _SIGN: Final = 1 << 63
 
 
 class ConditionTable(ABC, Generic[Operand, Target]):
-    """Maps the operand of each condition to a target. Subclasses define the kind of condition."""
+    """An index of filter conditions of one kind, such as equality, which finds those that values meet.
+
+    Each condition is given by its operand, and maps to a target. Subclasses define the kind.
+    """
 
     __slots__ = ("targets",)
 
@@ -47,7 +50,7 @@ class ConditionTable(ABC, Generic[Operand, Target]):
 
 
 class EqualTable(ConditionTable[bytes, Target]):
-    """Conditions that hold if one of the values equals the operand."""
+    """An index of the filter conditions that hold if one of a record's values equals the operand."""
 
     __slots__ = ()
 
@@ -96,7 +99,7 @@ class NotPrefixTable(PrefixTable[Target]):
 
 
 class _SortedRanges:
-    """Some ranges, sorted by each of their ends."""
+    """Numeric ranges in two sorted lists, one by the lower bound and one by the upper bound."""
 
     __slots__ = ("by_least", "by_most")
 
@@ -207,7 +210,11 @@ def _sortable_rank(number: float) -> int:
 
 
 def _block_of(bounds: NumberBounds) -> tuple[int, int]:
-    """Return the smallest aligned block of ranks around a range, as its varying bits and its prefix."""
+    """Return the smallest aligned block of 64-bit ranks that contains a numeric range.
+
+    A rank is the result of `_sortable_rank`. The block is given as the number of low bits that vary
+    within it, and the high bits that all its ranks share.
+    """
     least, most = map(_sortable_rank, bounds)
     bits = (least ^ most).bit_length()
     return bits, least >> bits

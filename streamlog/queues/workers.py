@@ -39,7 +39,7 @@ RECEIVERS_MAX: Final = 10_000
 
 
 class _ReceiveCall(QueueReceiver):
-    """A Receive call."""
+    """A worker's Receive call that waits for messages, and then holds the leases that it got."""
 
     def __init__(self, request: pb.ReceiveRequest, only: PartitionFilter) -> None:
         self.credit = request.max_messages or 1
@@ -104,7 +104,10 @@ class QueueWorkers:
     def attached(
         self, receiver: QueueReceiver, user: str, wake: Callable[[], None]
     ) -> Iterator[None]:
-        """Count a receiver against the queue's limit, and call `wake` if the queue ends."""
+        """Count a receiver against the queue's limit on receivers for the length of a `with` block.
+
+        `wake` is called if the queue stops running meanwhile.
+        """
         if not (shares := self._receiver_shares).may_take(user):
             name = self._dispatcher.head.name
             why = f"{shares.used} receivers wait at queue {name}, and its limit is {shares.limit}"
@@ -129,7 +132,10 @@ class QueueWorkers:
 
     @contextmanager
     def attached_locally(self, worker: QueueReceiver, wake: Callable[[], None]) -> Iterator[None]:
-        """Attach the queue's `LocalWorker`, and also call `wake` whenever messages are offered."""
+        """Register the queue's `LocalWorker` for the length of a `with` block.
+
+        `wake` is called whenever messages become deliverable, and if the queue stops running.
+        """
         with self.attached(worker, "", wake):
             self._streams[worker.consumer_id] = worker
             self._wake_local = self.inherited_leases.wake_worker = wake
@@ -172,9 +178,10 @@ class QueueWorkers:
     async def start_stream(
         self, consumer: QueueReceiver, start: pb.ConsumeStart
     ) -> list[pb.SettleResult]:
-        """Start a stream with the leases that its worker holds, and return their results.
+        """Register a Consume stream, and let it take over the leases that its worker still holds.
 
-        The commit proves that this coordinator knows of all earlier streams of the worker.
+        Return for each of those receipts whether it is still valid. The call waits for a commit, which
+        proves that this coordinator knows of all earlier streams of the worker.
         """
         check_range("the number of held receipts", len(start.held_receipts), 0, limits.CREDIT_MAX)
         held = decode_receipts(start.held_receipts[:], self._dispatcher.head.queue_id)
@@ -273,7 +280,7 @@ class QueueWorkers:
         return pb.SettleResponse(results=results)
 
     async def _read_until_offered(self, only: frozenset[PartitionId]) -> None:
-        """Read these partitions until one offers a message, for at most CATCH_UP_S."""
+        """Read these partitions until one has a deliverable message, for at most CATCH_UP_S."""
         with suppress(TimeoutError, StreamlogError):
             async with asyncio.timeout(CATCH_UP_S):
                 while not self._dispatcher.open_messages.has_offers(
@@ -298,7 +305,7 @@ class QueueWorkers:
         return has_leased
 
     def offer_messages(self) -> None:
-        """Deliver the messages that need no commit, and leave the others to the next round."""
+        """Deliver the messages that need no commit first, and wake the queue's loop for the others."""
         if self._streams and not (self.commits.has_ended or self._is_serving):
             self._is_serving = True  # A receiver that is served may wait again at once.
             self.receivers.serve_early(self.current_time())
@@ -309,7 +316,7 @@ class QueueWorkers:
             self.commits.wake()
 
     def needs_round(self) -> bool:
-        """Return whether there is work that cannot wait for the round of an already planned commit."""
+        """Return whether the queue's main loop has work that cannot wait for the next planned commit."""
         held = self._dispatcher.open_messages
         return (
             (held.has_offers() and (bool(self.receivers.waiting) or not self._wake_local))
@@ -318,7 +325,7 @@ class QueueWorkers:
         )
 
     def reservable_streams(self) -> dict[int, int]:
-        """Return the stored lease length of each stream that a reservation should name."""
+        """Return the Consume streams that may get messages before a commit, with their lease lengths."""
         if not self._intake.cluster_supports_runs:
             return {}
         named = islice(self._streams.values(), CONSUMERS_MAX)

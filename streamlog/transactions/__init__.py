@@ -10,6 +10,8 @@ each of them as a *marker*.
 - `transactions` holds a node's coordinators, and admits batches and offsets into transactions.
 - `internal` lets a node run its own transactions, and `acknowledgements` lets queues take part in them.
 - `inspection` finds the transactions of the whole cluster, and `admin_service` serves operators.
+- `pause` delays a coordinator's commits while a backup takes its cut.
+- `v1` is the generated code of the stored and internal messages.
 
 `streamlog.partitions.transactions` is the side of a partition, and
 `consumer_groups.coordinator.staging` that of a consumer group.

@@ -28,9 +28,9 @@ _METHOD: Final = "AcknowledgeTogether"
 
 
 class QueueAcknowledgements(CoordinatorForwarder[QueueCoordinator]):
-    """Sends transactional acknowledgements to queues from any node, and applies markers to them.
+    """Sends a transaction's acknowledgements to their queues, and later its commit or abort.
 
-    It is the `TransactionParticipant` for `__queues`, and checks no permissions.
+    It works from any node, is the `TransactionParticipant` for `__queues`, and checks no permissions.
     """
 
     def __init__(
@@ -100,7 +100,11 @@ class QueueAcknowledgements(CoordinatorForwarder[QueueCoordinator]):
 
 
 def _queues_awaiting_marker(coordinator: QueueCoordinator, marker: pb.MarkerRequest) -> list[str]:
-    """Return the queues that have staged the transaction or an earlier one, committed or not."""
+    """Return the queues that hold acknowledgements of the marker's transaction, or of an earlier one.
+
+    Only transactions of the marker's producer count. Acknowledgements that a queue has not committed
+    yet are included.
+    """
     key = marker.producer_id
     running = coordinator.leader_state().running.values()
     found = [(q.name, q.staging.by_producer[key]) for q in running if key in q.staging.by_producer]

@@ -110,9 +110,11 @@ class TransactionAdminService:
     async def abort(
         self, call: IncomingCall, request: pb.AbortTransactionRequest
     ) -> pb.AbortTransactionResponse:
-        """Abort an id's running transaction, and end any that its coordinator has lost.
+        """Abort the running transaction of a transactional id, for an operator.
 
-        Raises UNKNOWN_TRANSACTIONAL_ID, or INVALID_TRANSACTION_STATE if it is being committed.
+        Also end the id's transactions that are open in a partition or a consumer group but unknown to
+        the coordinator, as after a forced recovery. Raises UNKNOWN_TRANSACTIONAL_ID, or
+        INVALID_TRANSACTION_STATE if the transaction is being committed.
         """
         name = request.transactional_id
         found = await self._find_transactions(name)
@@ -206,7 +208,10 @@ class TransactionAdminService:
     def _describe_member(
         self, owner: Owner | None, at: PartitionId, group: str, first_offset: int | None
     ) -> pb.TransactionMember:
-        """Describe a transaction's partition or group, without a name that the caller may not see."""
+        """Describe a partition or a consumer group of a transaction.
+
+        Its name is left out if the caller may not describe that topic or group.
+        """
         hidden = partial(why_owner_denied, self._view, owner, Operation.DESCRIBE)
         if group:
             return pb.TransactionMember(group="" if hidden(ResourceType.GROUP, group) else group)
@@ -217,7 +222,7 @@ class TransactionAdminService:
         return pb.TransactionMember(topic=topic.name, partition=at[1], first_offset=first_offset)
 
     def _lost_summaries(self, found: TransactionSearchResult) -> list[pb.TransactionSummary]:
-        """Return one summary for each transactional id that has lost transactions."""
+        """Summarize each transactional id with open transactions that its coordinator does not know."""
         by_id: dict[str, list[TransactionPart]] = {}
         for place in sorted(found.lost, key=lambda each: found.openings[each].began_at_ms):
             by_id.setdefault(place.transactional_id, []).append(place)
@@ -241,5 +246,5 @@ def _group_count(places: Iterable[TransactionPart]) -> int:
 
 
 def _is_known_committed(place: TransactionPart, entry: Entry | None) -> bool:
-    """Return whether a lost part belongs to a transaction that is known to be committed."""
+    """Return whether the coordinator's state shows that the transaction open at `place` committed."""
     return entry is not None and place.belongs_to(entry) and entry.phase.is_commit

@@ -77,6 +77,8 @@ class _ActiveTransaction:
 
 
 class _LeaderState:
+    """What a transaction coordinator keeps in memory while it leads, such as its active transactions."""
+
     def __init__(self, expire: Callable[[], Awaitable[None]]) -> None:
         self.active: dict[str, _ActiveTransaction] = {}
         self.connected_ms: dict[str, float] = {}
@@ -109,7 +111,11 @@ class TransactionCoordinator(
         new_producer_id: Callable[[], Awaitable[int]],
         send_markers: Callable[[Entry], Awaitable[None]],
     ) -> None:
-        """`send_markers` returns once all markers of an ending transaction are stored."""
+        """Create the coordinator of one partition of `__transactions`.
+
+        The callback `send_markers` must return only once all markers of an ending transaction are
+        stored.
+        """
         super().__init__(group, TransactionMachine(), codec, clock, settings)
         self._deletion_time_ms = clock.deletion_time_ms
         self._counters = counters
@@ -137,7 +143,7 @@ class TransactionCoordinator(
     async def take_over(
         self, name: str, timeout_ms: int, user: str = "", resumes: Producer | None = None
     ) -> Producer:
-        """Give a transactional id to a new instance, without the checks that `init_producer` makes."""
+        """Give a transactional id to a new producer instance, without validating the id or timeout."""
         await self._require_markers_stored(name)  # Otherwise each retry would use up another epoch.
         entry = cast(
             "Entry",
@@ -154,9 +160,10 @@ class TransactionCoordinator(
         groups: Sequence[str],
         connected_ms: float | None = None,
     ) -> int:
-        """Add partitions and groups to a transaction, which begins if necessary. Return its serial.
+        """Add partitions and consumer groups to a producer's transaction, which begins if necessary.
 
-        `connected_ms` is the monotonic time at which the producer opened its connection.
+        Return the transaction's serial number. `connected_ms` is the monotonic time at which the
+        producer opened its connection.
         """
         await self._wait_for_markers(name)
         if connected_ms is not None and not self.is_connection_outdated(name, connected_ms):
@@ -178,12 +185,12 @@ class TransactionCoordinator(
         groups: Sequence[str],
         marked_serial: int,
     ) -> int:
-        """Return the serial of the producer's open transaction if it has these partitions and groups.
+        """Check that the producer's open transaction has these partitions and groups.
 
-        A deposed coordinator's state could let a transaction begin after its marker, so a majority
-        must confirm that state. This is unnecessary if the caller knows that its latest marker
-        belonged to an earlier transaction. It then passes that transaction's serial as
-        `marked_serial`, and otherwise 0.
+        Return the transaction's serial. A majority normally confirms the answer, because a deposed
+        coordinator could otherwise let a transaction begin in a partition after its marker. That step
+        is skipped if the transaction is newer than `marked_serial`, which is the serial of the caller's
+        latest marker, or 0 if that is unknown.
         """
 
         def serial_in(entry: Entry | None) -> int:
@@ -196,7 +203,10 @@ class TransactionCoordinator(
         return serial_in(await self.read(lambda state: state.get(name)))
 
     def is_connection_outdated(self, name: str, connected_ms: float) -> bool:
-        """Return whether the producer may have abandoned a connection that it opened at this time."""
+        """Return whether the producer has used a connection that it opened later than `connected_ms`.
+
+        The producer may then have abandoned the older connection.
+        """
         lead = self._leader_state
         return lead is not None and connected_ms < lead.connected_ms.get(name, connected_ms)
 
@@ -217,7 +227,10 @@ class TransactionCoordinator(
     # Requests of operators.
 
     async def current_state(self) -> TransactionTable:
-        """Return the current state, in which a transaction whose markers are stored has ended."""
+        """Return the up-to-date state of all transactional ids of this coordinator.
+
+        The transactions whose markers are all stored are first recorded as ended.
+        """
         delayed = [
             self._run_command(CompleteTransaction(name, self._now_ms(), active.serial))
             for name, active in self.leader_state().active.items()
@@ -274,7 +287,11 @@ class TransactionCoordinator(
             raise self.not_leader_error()
 
     async def resume_commits(self, cut_id: int) -> None:
-        """End a pause, and raise if any leader may have accepted a commit during it."""
+        """End the pause of commits for a backup's cut.
+
+        Raise an error if the pause has not lasted, because it timed out or the leader changed. A commit
+        may then have been accepted meanwhile.
+        """
         leading = self.leader_state()
         if leading.pause.cut_id != cut_id:
             raise leader_unavailable_error(
@@ -321,7 +338,10 @@ class TransactionCoordinator(
     # Driving transactions to their end.
 
     def _track(self, leading: _LeaderState, entry: Entry, left_ms: float) -> None:
-        """Start an active transaction's task if it has none, and signal if its outcome is decided."""
+        """Make sure that an active transaction has a task that drives it to its end.
+
+        Wake that task if the transaction's commit or abort is decided.
+        """
         name = entry.transactional_id
         if (active := leading.active.get(name)) is None:
             active = leading.active[name] = _ActiveTransaction(entry.serial)
@@ -401,7 +421,7 @@ class TransactionCoordinator(
         return await _is_set_within(active.markers_stored, MARKER_WAIT_S)
 
     def _marked_serial(self, name: str) -> int | None:
-        """Return the serial of the id's ending transaction if all its markers are stored."""
+        """Return the serial of an id's ending transaction if all its markers are stored, or else None."""
         active = None if self._leader_state is None else self._leader_state.active.get(name)
         return active.serial if active is not None and active.markers_stored.is_set() else None
 

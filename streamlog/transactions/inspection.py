@@ -60,13 +60,16 @@ class TransactionPart(NamedTuple):
     group: str
 
     def belongs_to(self, entry: Entry | None) -> bool:
-        """Return whether this is a part of the entry's latest transaction."""
+        """Return whether this is the latest transaction of the id whose state is `entry`."""
         return entry is not None and entry.is_latest_transaction(self.producer_id, self.serial)
 
 
 @dataclass(frozen=True, slots=True)
 class TransactionSearchResult:
-    """The open and the lost transactions that a search of the cluster has found."""
+    """The open transactions that a search of all partitions and consumer groups has found.
+
+    A transaction is *lost* if its coordinator does not know it, which only a forced recovery can cause.
+    """
 
     openings: Mapping[TransactionPart, pb.Opening]
     entries: Mapping[str, Entry]
@@ -77,7 +80,7 @@ class TransactionSearchResult:
 
 
 def summary_of(entry: Entry, now_ms: int) -> TransactionSummary:
-    """Describe the latest transaction of an entry."""
+    """Summarize the latest transaction of a transactional id, given the coordinator's state for it."""
     return TransactionSummary(
         transactional_id=entry.transactional_id,
         state=f"TRANSACTION_STATE_{entry.phase.name}",
@@ -155,7 +158,10 @@ class TransactionInspector(CoordinatorForwarder[TransactionCoordinator]):
         return entries
 
     async def _search_openings(self, name: str) -> tuple[dict[TransactionPart, pb.Opening], int]:
-        """Collect the open transactions from all leaders. Also return how many partitions were missed."""
+        """Ask all leaders which transactions are open in their partitions and consumer groups.
+
+        Also return the number of partitions for which no leader answered.
+        """
         partitions = await self._all_partitions()
         one_of_each: dict[NodeId | None, PartitionId] = {}
         for count, partition in enumerate(partitions, start=1):
@@ -259,7 +265,10 @@ class TransactionInspector(CoordinatorForwarder[TransactionCoordinator]):
 
 
 class _OldestOpenings:
-    """Keeps the OPENINGS_MAX oldest openings of one transactional id, or of all if that is empty."""
+    """Collects the OPENINGS_MAX oldest transactions that are open in partitions or consumer groups.
+
+    If a transactional id is given, only that id's transactions count.
+    """
 
     def __init__(self, name: str) -> None:
         self._name = name

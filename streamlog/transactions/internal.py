@@ -32,7 +32,10 @@ _COMMIT = "CommitOwnTransaction"
 
 
 class InternalTransactions(CoordinatorForwarder[TransactionCoordinator]):
-    """Runs a node's own transactions at their coordinators, and serves such requests of other nodes."""
+    """Begins and commits the transactions that a node runs on behalf of its messaging clients.
+
+    It calls the transaction coordinators, and answers the same calls from other nodes.
+    """
 
     def __init__(
         self,
@@ -62,22 +65,25 @@ class InternalTransactions(CoordinatorForwarder[TransactionCoordinator]):
         return pb.Writer(transactional_id=name, producer=producer)
 
     async def commit(self, writer: pb.Writer) -> pb.Writer:
-        """Commit an instance's transaction, and return the instance for the next one."""
+        """Commit a producer's transaction, and return the producer id and epoch for its next one."""
         to = await self._partition_of(name := writer.transactional_id)
         producer = await self._calls.call(to, _COMMIT, writer, pb.Producer)
         return pb.Writer(transactional_id=name, producer=producer)
 
     async def join(self, at: LocalPartition, writer: pb.Writer) -> int:
-        """Add a participant to a transaction, and return its serial.
+        """Add the partition of a queue coordinator or a hub to a transaction, and return its serial.
 
-        The caller must stage its work before it next awaits.
+        The caller must record its work for the transaction before its next `await`.
         """
         return await self._writes.join(
             at, TransactionWriter(writer.transactional_id, _producer_of(writer), True)
         )
 
     async def end_lost_transactions(self) -> None:
-        """End the staged transactions that will get no marker, as after a forced recovery."""
+        """End the transactions whose work waits at a queue or hub for a marker that will never come.
+
+        That happens after a forced recovery, for example.
+        """
         now_ms = self._clock.monotonic_ms()
         waiting = self.participants.values()
         found = [each for participant in waiting for each in participant.staged_transactions()]

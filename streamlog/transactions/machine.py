@@ -56,9 +56,9 @@ class _Command:
 
 @dataclass(frozen=True, slots=True)
 class InitProducer(_Command):
-    """Gives the id to a producer instance, and aborts any running transaction.
+    """The command that gives a transactional id to a new producer instance.
 
-    The response is an Entry.
+    It aborts any running transaction of that id. The response is the id's `Entry`.
     """
 
     timeout_ms: int
@@ -128,7 +128,7 @@ TransactionCommand = (
 
 
 class ProducerIdNeeded(Exception):
-    """The command must be repeated with a `spare_id`, which is a producer id that nobody has used."""
+    """Raised when a command needs an unused producer id. Repeat the command with one as `spare_id`."""
 
 
 class TransactionMachine(StateMachine[TransactionTable, TransactionCommand, Record]):
@@ -199,7 +199,7 @@ class TransactionMachine(StateMachine[TransactionTable, TransactionCommand, Reco
 def require_current_producer(
     entry: Entry | None, transactional_id: str, producer: Producer
 ) -> Entry:
-    """Return the entry if `producer` is the instance that may use it. Raises StreamlogError."""
+    """Return a transactional id's state, or raise StreamlogError if `producer` is fenced or unknown."""
     if entry is None:
         raise StreamlogError(
             Reason.UNKNOWN_TRANSACTIONAL_ID,
@@ -227,9 +227,9 @@ def require_current_producer(
 def serial_if_added(
     entry: Entry, partitions: Sequence[tuple[int, int]], groups: Sequence[str]
 ) -> int:
-    """Return the running transaction's serial if it has these partitions and groups.
+    """Return the serial of the running transaction, which must have these partitions and groups.
 
-    Raises StreamlogError.
+    Raises INVALID_TRANSACTION_STATE if no transaction is running, or one of them was not added to it.
     """
     if entry.phase is not Phase.OPEN or any(_not_yet_added(entry, partitions, groups)):
         raise StreamlogError(
@@ -281,7 +281,10 @@ def _decide_init(entry: Entry, command: InitProducer) -> CommandDecision[Record]
 
 
 def _next_committers(entry: Entry) -> tuple[Producer, ...]:
-    """Return the entry's `committers` as they must be once its current instance is replaced."""
+    """Return the recent producer instances that committed, including the one about to be replaced.
+
+    The list lets such an instance repeat its commit, and get the same answer.
+    """
     if entry.writer is None or not entry.phase.is_commit or entry.writer in entry.committers:
         return entry.committers
     return (*entry.committers, entry.writer)[-COMMITTERS_MAX:]
@@ -330,7 +333,7 @@ def _decide_end(entry: Entry | None, command: EndTransaction) -> CommandDecision
 
 
 def _is_repeated(entry: Entry, command: EndTransaction) -> bool:
-    """Return whether the producer's latest transaction already has the outcome that it asks for."""
+    """Return whether a commit or an abort repeats one that the producer has already made."""
     if command.commit and command.producer in entry.committers:
         return True
     is_decided = entry.phase not in (Phase.EMPTY, Phase.OPEN)
@@ -361,7 +364,10 @@ def _decide_internal(
 
 
 def _completed_entry(entry: Entry, serial: int | None) -> Entry | None:
-    """Return the entry once this transaction's markers are stored, or None if it does not await them."""
+    """Return an id's state with its ending transaction marked as committed or aborted.
+
+    Return None unless the transaction with this serial is waiting for its markers.
+    """
     if entry.serial != serial or not entry.phase.is_ending:
         return None
     phase = Phase.COMMITTED if entry.phase.is_commit else Phase.ABORTED

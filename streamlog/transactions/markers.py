@@ -26,7 +26,7 @@ RETRY_S_MAX: Final = 0.5
 
 
 class StagedTransaction(NamedTuple):
-    """A transaction for whose marker a participant waits."""
+    """A transaction whose work waits at a queue coordinator or a hub for the commit or the abort."""
 
     partition: PartitionId
     transactional_id: str
@@ -35,23 +35,24 @@ class StagedTransaction(NamedTuple):
 
 
 class TransactionParticipant(Protocol):
-    """The coordinators of an internal topic, if they stage work for transactions.
+    """A part of a node, such as its queues or hubs, that holds work until a transaction has ended.
 
-    Each joins a transaction under the id of its partition, and so gets that partition's marker.
+    It runs on the partitions of an internal topic. Each such partition joins the transaction like an
+    ordinary partition, and so gets the marker with the outcome.
     """
 
     async def apply_marker(self, at: LocalPartition, marker: MarkerRequest) -> None:
-        """Apply a marker.
+        """Commit or abort the work that waits at a partition for the marker's transaction.
 
-        Return once the outcome is committed, or it is certain that nothing is staged.
+        Return once the outcome is stored, or it is certain that no such work exists.
         """
 
     def staged_transactions(self) -> Iterable[StagedTransaction]:
-        """Return the transactions that are staged at the coordinators that this node leads."""
+        """Return the transactions whose work waits for an outcome at the partitions this node leads."""
 
 
 class TransactionMarkers:
-    """Sends the markers of this node's coordinators, and stores those of any coordinator."""
+    """Sends the commit and abort markers of this node's coordinators, and stores those that arrive."""
 
     def __init__(
         self,

@@ -12,7 +12,10 @@ PAUSE_S_MAX: Final = 5.0
 
 
 class CommitPause:
-    """A pause of one coordinator's commits. It is kept in memory, so a change of leader ends it."""
+    """Holds back one transaction coordinator's commits while a backup picks a consistent cut.
+
+    The pause is kept only in memory, so a change of leader ends it.
+    """
 
     def __init__(self) -> None:
         self.cut_id: int | None = None

@@ -113,11 +113,10 @@ class TransactionCoordinators(CoordinatorSet[TransactionCoordinator]):
 
 
 class TransactionalWrites(CoordinatorForwarder[TransactionCoordinator]):
-    """Admits transactional writes to this node's partitions and groups, after asking their coordinators.
+    """Lets a transaction write to this node's partitions and consumer groups once its coordinator agrees.
 
-    It also answers such requests from other nodes.
-
-    The methods raise StreamlogError, a ReplicationError or TimeoutError.
+    It also answers those questions for the coordinators on this node. The methods raise StreamlogError,
+    a ReplicationError or TimeoutError.
     """
 
     def __init__(
@@ -135,7 +134,10 @@ class TransactionalWrites(CoordinatorForwarder[TransactionCoordinator]):
         calls.register(_ABANDON, pb.AbandonRequest, self._serve_abandon)
 
     async def admit(self, partition: LocalPartition, writer: TransactionWriter) -> None:
-        """Let the writer append transactional batches. Only the first call for a partition waits."""
+        """Open the writer's transaction in a partition, so that it may append batches there.
+
+        Only the transaction's first call for a partition waits for the coordinator.
+        """
         name, producer, _ = writer
         if not partition.transactions.is_open(name, producer.producer_id, producer.epoch):
             asker = pb.TopicPartition(topic_id=partition.topic_id, partition=partition.number)
@@ -153,10 +155,11 @@ class TransactionalWrites(CoordinatorForwarder[TransactionCoordinator]):
         command: StageOffsets,
         check: Callable[[], None] | None = None,
     ) -> None:
-        """Store offsets that count once the writer's transaction commits. Also raises GroupError.
+        """Store consumer group offsets that take effect when the writer's transaction commits.
 
-        `check` may refuse the offsets by raising. It is called once the writer is confirmed, and no
-        other offsets are staged between it and these.
+        `check` may refuse the offsets by raising an error. It is called after the coordinator has
+        confirmed the writer, and no other offsets are stored between that call and these offsets. This
+        method may also raise GroupError.
         """
         producer_id = writer.producer.producer_id
         question = partial(
@@ -175,9 +178,9 @@ class TransactionalWrites(CoordinatorForwarder[TransactionCoordinator]):
         )
 
     async def join(self, at: LocalPartition, writer: TransactionWriter) -> int:
-        """Add a `TransactionParticipant` to the transaction, and return its serial.
+        """Add the partition of a `TransactionParticipant` to a transaction, and return its serial.
 
-        The caller must stage its work before it next awaits.
+        The caller must record its work for the transaction before its next `await`.
         """
         asker = pb.TopicPartition(topic_id=at.topic_id, partition=at.number)
         question = partial(self._ask_coordinator, writer, pb.JoinRequest(partitions=[asker]))
@@ -186,8 +189,9 @@ class TransactionalWrites(CoordinatorForwarder[TransactionCoordinator]):
     async def abort(self, partition: LocalPartition, found: OpenTransaction) -> None:
         """Abort a transaction that is open in a partition, for an operator.
 
-        Its coordinator aborts it everywhere. If no marker comes, the partition acts alone. If the
-        transaction is committed, this completes the commit, and raises INVALID_TRANSACTION_STATE.
+        The transaction's coordinator aborts it in all its partitions. If the coordinator sends no
+        marker, this partition ends the transaction by itself. If the transaction turns out to be
+        committed, this completes the commit, and raises INVALID_TRANSACTION_STATE.
         """
         answer = await self.request_abort(found.transactional_id, found.producer_id, found.serial)
         await partition.transactions.end_abandoned(found, commit=answer.is_committed)
@@ -199,7 +203,7 @@ class TransactionalWrites(CoordinatorForwarder[TransactionCoordinator]):
             )
 
     async def interrupt(self, name: str, producer_id: int, serial: int) -> bool:
-        """Have a coordinator abort a transaction. Return False if it will send no marker for it."""
+        """Ask a transaction's coordinator to abort it, and return whether abort markers will follow."""
         return not (await self.request_abort(name, producer_id, serial)).is_unknown
 
     async def request_abort(self, name: str, producer_id: int, serial: int) -> pb.AbandonResponse:

@@ -42,7 +42,7 @@ STORED_QUEUES_MAX: Final = 12_000
 """The most stored queues of a cluster. With its reserve, it fits the default number of coordinators."""
 BYTES_PER_WEIGHT: Final = 128
 KEY_WORDS_PER_WEIGHT: Final = 8
-"""An entry's weight grows by 1 for this many words of a binding key, and for each ENTRY_BYTES."""
+"""An entry's weight grows by 1 for this many words of a binding key, and per BYTES_PER_WEIGHT bytes."""
 
 
 def queue_locked_error(queue: CatalogQueue) -> StreamlogError:
@@ -69,9 +69,9 @@ class CatalogDraft:
         self._removed_keys: dict[bytes, None] = {}
 
     def take_change(self, version_min: int) -> pb.Change:
-        """Return the changes since the last call as one record.
+        """Return the catalog entries put or removed since the last call, as one `Change` record.
 
-        The version rises only if there are any.
+        The catalog's version rises only if an entry has changed.
         """
         previous = self.version
         put = map(encode_entry, in_dependency_order(self._changed_entries.values()))
@@ -135,9 +135,10 @@ class CatalogDraft:
         return True
 
     def _make_list_permanent(self, queue: CatalogEntry | None) -> None:
-        """Stop a Redis list from being deleted when empty, because a client has declared or bound it.
+        """Turn off the automatic deletion of a Redis list when it is empty.
 
-        Unlike a Redis client, that client would not create the queue again.
+        This is done when a client of another protocol declares or binds the list's queue. Unlike a
+        Redis client, such a client would not create the queue again.
         """
         if isinstance(queue, CatalogQueue) and queue.ends_when_empty:
             self._put_entry(queue._replace(ends_when_empty=False, fence=0))
@@ -267,7 +268,7 @@ def _is_stored_queue(entry: CatalogEntry) -> bool:
 
 
 def entry_weight(entry: CatalogEntry) -> int:
-    """Return how much an entry counts against ENTRIES_MAX."""
+    """Return how much a catalog entry counts against the catalog's size limit, ENTRIES_MAX."""
     if isinstance(entry, LiveRoute):  # Each node limits its own.
         return 0
     words = entry.key.count(".") if isinstance(entry, CatalogBinding) else 0

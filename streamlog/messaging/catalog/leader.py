@@ -65,7 +65,7 @@ def log_failure(error: BaseException) -> None:
 
 @dataclass(slots=True)
 class _Follower:
-    """The leader's knowledge of one node's process that follows the catalog."""
+    """The catalog version and the last contact of one node that polls the leader for changes."""
 
     last_contact_s: float
     version: int = 0
@@ -88,7 +88,10 @@ class _PendingCommand:
 
 
 class CatalogLeader:
-    """The catalog's leader during one term."""
+    """Commits the changes to the messaging catalog, and sends them to every node.
+
+    An instance lasts for one Raft term in which this node leads `__messaging`.
+    """
 
     def __init__(self, replica: CatalogReplica, worker: ComputeWorker) -> None:
         self._replica = replica
@@ -125,7 +128,10 @@ class CatalogLeader:
         self._changes.notify()
 
     async def serve_follow(self, request: pb.FollowRequest) -> pb.FollowResponse:
-        """Answer a node's poll with the changes after its version, which renews its lease."""
+        """Answer a node's poll with the catalog changes that the node does not have yet.
+
+        The answer also renews the node's lease, without which the node may not route messages.
+        """
         replica = self._replica
         version = request.version
         caller = request.caller
@@ -182,14 +188,15 @@ class CatalogLeader:
     ) -> list[_Result]:
         """Commit commands in order, and wait until every node that routes messages has applied them.
 
-        Unlike `execute`, this serves local callers whose commands are valid only in this term.
+        Unlike `execute`, this is for callers on the leader's own node, whose commands are valid only in
+        the current Raft term.
         """
         results = await self._submit_all(commands)
         await self._wait_until_applied(self._replica.state.version)
         return results
 
     async def _wait_until_applied(self, version: int) -> None:
-        """Wait until each node has applied a version, or its lease has lapsed."""
+        """Wait until each node has applied this catalog version, or has lost its lease to route."""
         for member, heard_s in [
             (id_, each.last_contact_s) for id_, each in self._followers.items()
         ]:
@@ -239,7 +246,10 @@ class CatalogLeader:
             await asyncio.sleep(LEADERSHIP_CONFIRMED_S)
 
     async def _decide_batch(self, draft: CatalogDraft) -> bool:
-        """Commit the waiting commands as one change, and return whether the draft is still valid."""
+        """Apply the waiting commands to the draft, and commit them as one change of the catalog.
+
+        Return False if the commit has failed, in which case the draft must be discarded.
+        """
         await self._changes.wait_until(lambda: self._commands)
         batch = [
             self._commands.popleft() for _ in range(min(len(self._commands), COMMANDS_PER_BATCH))
@@ -282,7 +292,10 @@ class CatalogLeader:
 
 
 class CatalogReplica(PartitionCoordinator[CatalogState, pb.Change, pb.Change, CatalogLeader]):
-    """A replica of `__messaging`, or of a partition of `__sessions`, which stores only a hub's rows."""
+    """This node's replica of the catalog's log, `__messaging`, or of a partition of `__sessions`.
+
+    A partition of `__sessions` has no catalog entries. It stores only the state of one MQTT hub.
+    """
 
     def __init__(
         self,
@@ -301,7 +314,10 @@ class CatalogReplica(PartitionCoordinator[CatalogState, pb.Change, pb.Change, Ca
 
     @property
     def version_min(self) -> int:
-        """The lowest version for a new change. It exceeds any that a forced recovery may have lost."""
+        """The lowest version that the next catalog change may have.
+
+        It is higher than any version that a forced recovery may have lost.
+        """
         return recovery_epoch_of(self.term) * VERSIONS_PER_RECOVERY
 
     def create_leader_state(self) -> CatalogLeader:

@@ -10,7 +10,10 @@ from streamlog.model.messaging.globs import compile_glob
 
 
 class LiveRouteIndex:
-    """An index of live routes by routing key. Only glob patterns are tested one by one."""
+    """Finds the Redis and NATS subscriptions of one virtual host that match a routing key.
+
+    Exact keys and wildcard patterns are indexed. Only Redis's glob patterns are tested one by one.
+    """
 
     def __init__(self) -> None:
         self.routes: dict[tuple[str, str], dict[LiveRoute, None]] = {}
@@ -40,7 +43,10 @@ class LiveRouteIndex:
             del self._glob_matchers[route.key]
 
     def match(self, key: str) -> list[LiveRoute]:
-        """Return the matching routes, with the exact ones first. Do not change the list."""
+        """Return the subscription routes that match a routing key, with the exact matches first.
+
+        The list is cached, so the caller must not change it.
+        """
         if key != self._last_match[0]:
             found = list(self.routes.get((EXACT, key), ()))
             for each in self._wildcard_trie.match(key, {}) if self._wildcard_trie.children else ():

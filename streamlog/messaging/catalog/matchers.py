@@ -39,7 +39,10 @@ class FanoutMatcher(DirectMatcher):
 
 
 class HeadersMatcher:
-    """Matches the bindings whose arguments are among the headers. A null matches any value."""
+    """Matches a headers exchange's bindings by comparing their arguments with a message's headers.
+
+    An argument whose value is null matches any value of that header.
+    """
 
     def __init__(self) -> None:
         self._conditions: dict[CatalogBinding, tuple[bool, dict[str, Any]]] = {}
@@ -105,7 +108,7 @@ class TopicMatcher:
 
 
 def _add_reached_node(node: TopicMatcher | None, reached: dict[TopicMatcher, None]) -> None:
-    """Add a trie node to the reached ones, together with the `#` nodes that directly follow it."""
+    """Add a trie node to the set `reached`, together with the `#` nodes that directly follow it."""
     while node is not None and node not in reached:
         reached[node] = None
         node = node.children.get("#")  # A # also matches zero words.

@@ -60,7 +60,7 @@ class CatalogMirror:
         """
 
     def has_member(self, member: int) -> bool:
-        """Return whether the node's process with this id is registered in the catalog."""
+        """Return whether the catalog lists a node process with this member id."""
         return entry_key(CatalogMember(member)) in self.topology.entries
 
     @property
@@ -86,7 +86,7 @@ class CatalogMirror:
         return self.topology
 
     async def execute(self, action: pb.Action, entry: CatalogEntry | None = None) -> bool:
-        """Run a command at the leader, and return whether it has changed anything.
+        """Have the catalog's leader run a command, and return whether the catalog has changed.
 
         This node's copy includes the change when the call returns.
         """
@@ -100,7 +100,7 @@ class CatalogMirror:
         return await retrying(attempt)
 
     async def wait_for_version(self, version: int) -> None:
-        """Wait until the copy has at least this version."""
+        """Wait until this node's copy of the catalog has reached this version."""
         await self.changes.wait_until(lambda: self.version >= version)
 
     async def _send_command(self, action: pb.Action, entry: bytes) -> pb.Outcome:
@@ -139,7 +139,7 @@ class CatalogMirror:
             self.changes.notify()
 
     async def leave(self) -> None:
-        """Deregister this node, so that other nodes need not wait for its lease.
+        """Remove this node from the catalog, so that later changes need not wait for its lease to end.
 
         Cancel `follow_leader` first.
         """

@@ -99,7 +99,10 @@ def passes_through_exchange(
 
 
 def requested_delay_ms(headers: Table) -> int:
-    """Return the delay that a message asks for. Some clients send it as text, or as a float."""
+    """Return the delay in a message's `x-delay` header, or 0 if there is no valid one.
+
+    Some clients send the delay as text, or as a float.
+    """
     try:
         return int(to_json_value(headers.get(DELAY_HEADER, 0)))
     except (TypeError, ValueError, OverflowError):

@@ -19,12 +19,12 @@ _CLASSES: Final[dict[str | None, Any]] = {name: kind for kind, (name, _) in ENTR
 
 
 def encode_entry(entry: CatalogEntry) -> bytes:
-    """Serialize an entry."""
+    """Serialize a catalog entry, such as an exchange, a queue or a binding, as protobuf."""
     return pb.Entry(**{ENTRY_KINDS[type(entry)].name: entry._asdict()}).SerializeToString()
 
 
 def decode_entry(data: bytes) -> CatalogEntry:
-    """Parse an entry. Raises ValueError if only a newer release knows its kind."""
+    """Parse a serialized catalog entry. Raises ValueError if only a newer release knows its kind."""
     message = pb.Entry.FromString(data)
     if (name := message.WhichOneof("kind")) is None:
         raise ValueError("the messaging catalog has an entry that only a newer release knows")
@@ -36,9 +36,10 @@ def decode_entry(data: bytes) -> CatalogEntry:
 
 
 class CatalogState(NamedTuple):
-    """The committed state of the catalog and of a hub's rows.
+    """The committed catalog entries, and the stored rows of the MQTT hub that shares their log.
 
-    The first byte of an entry's key chooses its bucket, so a change copies only a small dict.
+    The entries are divided into buckets by the first byte of their keys, so that a change copies only
+    one small dict.
     """
 
     version: int = 0
@@ -51,16 +52,20 @@ class CatalogState(NamedTuple):
         return (key := entry_key(entry)) in self.buckets[key[0]]
 
     def sorted_rows(self) -> list[tuple[int, bytes]]:
-        """Return the hub's serialized rows, each with its number, in the order of the numbers."""
+        """Return the MQTT hub's stored rows as (row number, serialized row), sorted by number."""
         return sorted([each for bucket in self.rows for each in bucket.items()])
 
     def entries(self) -> list[CatalogEntry]:
-        """Parse all entries."""
+        """Decode and return all catalog entries."""
         return [decode_entry(each) for bucket in self.buckets for each in bucket.values()]
 
 
 class CatalogMachine(StateMachine[CatalogState, pb.Change, pb.Change]):
-    """The catalog's state machine. A command is the record to append, and the response says if it was."""
+    """The replicated state machine of the messaging catalog.
+
+    A command is a `Change` record. It is accepted only if it builds on the current version, and the
+    response says whether it was accepted.
+    """
 
     def initial(self) -> CatalogState:
         return CatalogState()

@@ -42,7 +42,10 @@ def unknown_queue_error(vhost: str, name: str) -> StreamlogError:
 
 
 class Topology:
-    """The catalog's entries, indexed for routing. Only `put` and `remove` may change them."""
+    """The exchanges, queues and bindings of the messaging catalog, indexed for routing.
+
+    Only `put` and `remove` may change them.
+    """
 
     def __init__(self, entries: Iterable[CatalogEntry] = ()) -> None:
         self.entries: dict[bytes, CatalogEntry] = {}
@@ -74,7 +77,7 @@ class Topology:
         return found
 
     def require_queue(self, vhost: str, name: str) -> CatalogQueue:
-        """Return a queue that clients may name. Raises UNKNOWN_QUEUE."""
+        """Return a queue by its name. Raises UNKNOWN_QUEUE if it is missing or an internal queue."""
         if (queue := self.queues.get((vhost, name))) is None or queue.forward_to:
             raise unknown_queue_error(vhost, name)
         return queue
@@ -85,7 +88,7 @@ class Topology:
         return [each for each in entries if isinstance(each, CatalogBinding)]
 
     def live_routes(self, vhost: str, key: str) -> list[LiveRoute]:
-        """Return the live routes that match a routing key of `amq.topic`."""
+        """Return the Redis and NATS subscription routes that match a routing key of `amq.topic`."""
         return self.live_indexes[vhost].match(key) if vhost in self.live_indexes else []
 
     def require_vhost(self, vhost: str) -> None:
@@ -95,11 +98,17 @@ class Topology:
             raise StreamlogError(Reason.UNKNOWN_VIRTUAL_HOST, why)
 
     def dependent_keys(self, *parent: str | int) -> list[bytes]:
-        """Return the keys of the entries that depend on a parent, which is named as in `_parents`."""
+        """Return the keys of the catalog entries that must be deleted together with `parent`.
+
+        The parent is named by a tuple such as `("vhost", name)`, as `_parents` returns it.
+        """
         return list(self._children.get(parent, ()))
 
     def put(self, entry: CatalogEntry) -> CatalogEntry | None:
-        """Add an entry, and return the one that it replaces. A binding's exchange must exist."""
+        """Add a catalog entry, and return the entry with the same key that it replaces, if any.
+
+        A binding may be added only after its source exchange.
+        """
         replaced = self.remove(key := entry_key(entry))
         self.entries[key] = entry
         for parent in _parents(entry):
@@ -152,7 +161,10 @@ class Topology:
 
 
 def _parents(entry: CatalogEntry) -> list[_Parent]:
-    """Return the things that an entry depends on. Deleting any of them also deletes the entry."""
+    """Return the virtual host, exchange, queue, node or session that a catalog entry depends on.
+
+    Deleting any of them also deletes the entry.
+    """
     match entry:
         case CatalogExchange():
             return [("vhost", entry.vhost)]

@@ -101,9 +101,10 @@ class QueueBacklog:
         await self._recount_ready_bytes()
 
     async def _recount_ready_bytes(self) -> None:
-        """Recount the ready bytes if they are stale.
+        """Recalculate the total size of the ready messages, if their tracked count is out of date.
 
-        That happens after a repeated batch, a late acknowledgement, or a native worker's delivery.
+        The count goes out of date after a repeated batch, a late acknowledgement, or a delivery to a
+        worker of the native queue.
         """
         if self._bytes_max < inf and self._ready_count != self.store.ready_count:
             async with self._admission_lock:
@@ -112,9 +113,10 @@ class QueueBacklog:
                     self._ready_count = ready
 
     async def publish(self, batch: pb.Publish) -> pb.CarryResponse:
-        """Store as many of a batch's first records as the length limits allow.
+        """Store a published batch, or as many of its first records as the queue's length limits allow.
 
-        A repeated batch gets the count that its earlier attempt stored.
+        The response has the number of stored records. For a repeated batch, that is the number that the
+        earlier attempt stored.
         """
         records = list(map(Record.FromString, batch.records))
         now_ms = self._clock.wall_ms()
@@ -160,10 +162,10 @@ class QueueBacklog:
     async def take(
         self, count: int, as_of_ms: int, source: MessageSource | None = None
     ) -> list[TakenMessage]:
-        """Take up to `count` messages for consumers, without the expired ones.
+        """Take up to `count` messages for consumers, and dead-letter or drop any that have expired.
 
-        The expiry of a message that was never delivered is evaluated at `as_of_ms`. That of any other
-        message is evaluated at the current time.
+        A message that was never delivered has expired if its time ran out before `as_of_ms`. A
+        redelivered message is compared with the current time.
         """
         while taken := await self._take_from_store(count, source):
             alive = list[TakenMessage]()
@@ -303,9 +305,9 @@ class QueueBacklog:
         return inf
 
     async def _count_to_drop(self) -> int:
-        """Return how many messages must be dropped from the head of the queue.
+        """Return how many of the oldest messages must be dropped to meet the queue's length limits.
 
-        No message is dropped to make room for one whose transaction may still abort.
+        No message is dropped to make room for a message whose transaction may still abort.
         """
         count = await self._count_above_limits()
         return (
@@ -333,7 +335,7 @@ class QueueBacklog:
         return count
 
     def _dead_letter_or_drop(self, receipts: Sequence[bytes], reason: str) -> None:
-        """Have taken messages forwarded or dead-lettered, or drop them if they have no destination."""
+        """Queue these messages for dead-lettering or forwarding, or drop them if they have no target."""
         if not receipts:
             return
         self._forwarder.counters[reason] += len(receipts)

@@ -20,7 +20,7 @@ from streamlog.v1.record_pb2 import Record
 
 
 class ConfirmedSettlements:
-    """The confirmed settlements of one queue that have not been answered yet."""
+    """Tracks one queue's settlements whose clients still wait to learn whether they took effect."""
 
     def __init__(self, store: MessageStore) -> None:
         self._store = store
@@ -28,9 +28,11 @@ class ConfirmedSettlements:
         """The link that sent each settlement, and the headers for its dead letter, by receipt."""
 
     def accept_update(self, sender: LinkAttachment, update: pb.Update) -> None:
-        """Add an update's confirmed settlements to its ordinary ones, or report their messages as lost.
+        """Handle the settlements in a link's update whose clients wait for a confirmation.
 
-        This may be repeated.
+        If the message is still out for delivery, its settlement joins the update's ordinary
+        settlements, and is confirmed later. Otherwise the link is told that the message's lock is lost.
+        The call may be repeated.
         """
         lost = []
         for each in update.verdicts:

@@ -41,9 +41,10 @@ class LinkAttachment:
 
 @dataclass(slots=True, eq=False)
 class HostedConsumer:
-    """A consumer at its queue's host.
+    """The state that a queue's host keeps for one consumer, which may be connected to any node.
 
-    Its counts and its credit limits are totals since its link began.
+    The delivered messages and bytes, and the limits on both, are running totals since the consumer's
+    link attached to this host.
     """
 
     attachment: LinkAttachment
@@ -80,7 +81,10 @@ class HostedConsumers:
         """The consumers that have credit, by priority, in round-robin order."""
 
     def add(self, attachment: LinkAttachment, registration: pb.Consumer) -> bool:
-        """Add a consumer without credit. Return False if it conflicts with an exclusive consumer."""
+        """Register a consumer, which has no credit at first.
+
+        Return False if the consumer is refused, because it or an existing consumer is exclusive.
+        """
         if registration.id in attachment.consumers:
             return True
         if self.all and (registration.exclusive or next(iter(self.all)).exclusive):
@@ -105,14 +109,17 @@ class HostedConsumers:
         return True
 
     def remove(self, consumer: HostedConsumer) -> None:
-        """Remove a consumer. Its unsettled messages stay with its link."""
+        """Remove a consumer. Its unsettled messages are not requeued, so its node may yet settle them."""
         consumer.messages_max = 0
         self._highest_priority = None
         self.update_readiness(consumer)
         del self.all[consumer], consumer.attachment.consumers[consumer.id]
 
     def update_readiness(self, consumer: HostedConsumer, *, was_served: bool = False) -> None:
-        """Update the round-robin order after a consumer's credit has changed. A served one goes last."""
+        """Update a consumer's position in the round-robin order, after its credit has changed.
+
+        A consumer without credit leaves the order. With `was_served`, the consumer moves to the end.
+        """
         line = self._ready_by_priority.setdefault(consumer.priority, {})
         if was_served or not consumer.credit:
             line.pop(consumer, None)
@@ -122,7 +129,7 @@ class HostedConsumers:
             del self._ready_by_priority[consumer.priority]
 
     def deliver(self, assigned: dict[HostedConsumer, list[TakenMessage]]) -> None:
-        """Deliver each consumer's messages, with one response for each node."""
+        """Send each consumer the messages that are assigned to it, in one response for each node."""
         responses: dict[LinkAttachment, pb.CarryResponse] = {}
         for consumer, messages_of_consumer in assigned.items():
             to = consumer.attachment

@@ -18,7 +18,10 @@ from streamlog.serving.error_mapping import to_streamlog_error
 
 
 class EmptyStore(MessageStore):
-    """A placeholder store for a queue without a topic. The host replaces it once it `is_outdated`."""
+    """Stands in for the store of a queue that has never had a message, and so has no topic yet.
+
+    The queue's host replaces it by a real store once `is_outdated` is true.
+    """
 
     def __init__(
         self, name: str, coordinator: QueueCoordinator, view: ClusterView, wake: Callable[[], None]
@@ -45,7 +48,7 @@ class EmptyStore(MessageStore):
         return bool(exists or self._replaced)
 
     async def wait_until_replaced(self) -> None:
-        """Have the host create the queue's topic, and wait for that."""
+        """Make the queue's host create the topic, and wait until a real store has replaced this one."""
         self._replaced = self._replaced or asyncio.Event()
         self._wake()
         await self._replaced.wait()

@@ -32,15 +32,20 @@ EMPTY_LIST_KEPT_MS: Final = 60_000
 
 
 async def delete_sealed_queue(mirror: CatalogMirror, queue: CatalogQueue, fence: int) -> None:
-    """Delete a queue from the catalog if it still has this fence. With fence 0, delete it in any case."""
+    """Delete a queue from the catalog, unless its deletion has been cancelled meanwhile.
+
+    `fence` is the token that the queue's entry got when the deletion began, and the entry must still
+    have it. With 0, the queue is deleted in any case.
+    """
     action = ACTION_DELETE_IF_UNUSED if fence else ACTION_DELETE
     await mirror.execute(action, queue._replace(fence=fence))
 
 
 class DeletionFences:
-    """Sets and checks the fences that block a queue during a conditional deletion.
+    """Makes the deletion of an empty or unused queue safe against failovers.
 
-    Raises StreamlogError.
+    A fence is a token on the queue's catalog entry, and no node serves a queue that has one. The
+    methods raise StreamlogError.
     """
 
     def __init__(self, mirror: CatalogMirror, view: ClusterView, random: Random) -> None:
@@ -53,14 +58,15 @@ class DeletionFences:
         return not is_stored or (self._mirror.is_current and not queue.fence)
 
     def check_unfenced(self, queue: CatalogQueue) -> None:
-        """Raise a retriable error unless this node knows that the queue has no fence."""
+        """Raise a retriable error unless this node knows that the queue is not about to be deleted."""
         if not self._is_known_unfenced(queue):
             raise leader_unavailable_error(f"queue {queue.name!r} may be about to be deleted")
 
     async def wait_until_unfenced(self, current: Callable[[], CatalogQueue]) -> None:
-        """Wait until the queue is known to have no fence, so that stored messages may be confirmed.
+        """Wait until the queue is known not to be under deletion, so that a publish may be confirmed.
 
-        Failing at once would make the publisher repeat them, which some queues store twice.
+        Failing at once would make the publisher repeat its messages, which some queues would store
+        twice.
         """
         if not self._is_known_unfenced(current()):
             await self._mirror.changes.wait_until(
@@ -69,13 +75,15 @@ class DeletionFences:
             self.check_unfenced(current())
 
     async def lift(self, queue: CatalogQueue) -> None:
-        """Remove a queue's fence, which cancels its deletion."""
+        """Cancel a queue's pending deletion, by removing the fence token from its catalog entry."""
         await self._mirror.execute(ACTION_FENCE, queue._replace(fence=0))
 
     async def place(self, queue: CatalogQueue, store: MessageStore) -> int:
-        """Fence a queue, confirm that this node still hosts it, catch up, and return the fence.
+        """Block a queue for deletion by putting a fence token on its catalog entry, and return the token.
 
-        Return 0 for a transient queue, which never gets another host, and in an older cluster.
+        Before returning, confirm that this node still hosts the queue, and read its log to the end.
+        Return 0 without a fence for a transient queue, which never gets another host, or if the cluster
+        version is too old.
         """
         is_supported = queue.ends_when_empty or self._view.has_version(VERSION_WITH_QUEUE_FENCES)
         if queue.node or not is_supported:
@@ -94,7 +102,7 @@ class DeletionFences:
         return fence
 
     async def delete_if_empty(self, queue: CatalogQueue, store: MessageStore) -> None:
-        """Fence a Redis list, and delete it if it is still empty.
+        """Block a Redis list against new pushes, and then delete it if it is still empty.
 
         The host must deliver nothing meanwhile.
         """

@@ -23,7 +23,11 @@ PARKED_BYTES_MAX: Final = 4 << 20
 
 
 class MessageGroups:
-    """Assigns one queue's message groups (JMSXGroupID) to consumers, and parks messages for busy ones."""
+    """Sends all messages of a message group (JMSXGroupID) to the same consumer of one queue.
+
+    A message whose consumer is busy is set aside, or *parked*, so that it does not hold up other
+    groups.
+    """
 
     def __init__(self) -> None:
         self._bucket_owners: dict[int, HostedConsumer] = {}
@@ -32,11 +36,17 @@ class MessageGroups:
 
     @property
     def is_full(self) -> bool:
-        """Whether so many messages are parked that the queue should take no more."""
+        """Whether the messages that wait for busy consumers have reached their count or size limit.
+
+        The host should then take no more messages from the store.
+        """
         return self.parked_count >= PARKED_MAX or self._parked_bytes >= PARKED_BYTES_MAX
 
     def restore_buckets(self, consumer: HostedConsumer, buckets: Iterable[int]) -> None:
-        """Give a consumer the buckets that it had at the former host, unless others have them now."""
+        """After a failover, give a consumer back the hash buckets of message groups that it had.
+
+        A bucket that another consumer has got meanwhile is skipped.
+        """
         for each in buckets:
             if self._active_owner(each) is None:
                 self._bucket_owners[each] = consumer
@@ -44,7 +54,7 @@ class MessageGroups:
     def distribute(
         self, messages: Sequence[TakenMessage], free: Sequence[HostedConsumer]
     ) -> dict[HostedConsumer, list[TakenMessage]]:
-        """Divide messages among consumers by their groups, and park those whose consumer is busy.
+        """Assign messages to consumers by message group, and set aside those whose consumer is busy.
 
         The `free` consumers together must have credit for all the messages.
         """
@@ -67,7 +77,7 @@ class MessageGroups:
         return assigned
 
     def unpark(self) -> dict[HostedConsumer, list[TakenMessage]]:
-        """Remove and return the parked messages for which their consumers now have credit."""
+        """Remove and return the messages that were set aside for busy consumers which now have credit."""
         assigned = {}
         for to, waiting in list(self._parked.items()):
             if to.credit:
@@ -79,11 +89,11 @@ class MessageGroups:
         return assigned
 
     def parked_receipts(self) -> list[bytes]:
-        """Return the receipts of all parked messages."""
+        """Return the receipts of all messages that are set aside for busy consumers."""
         return [each.receipt for waiting in self._parked.values() for each in waiting]
 
     def clear_parked(self) -> None:
-        """Forget the parked messages, because they were returned to the queue."""
+        """Forget the messages that were set aside for busy consumers, after they have been requeued."""
         self._parked = {}
         self.parked_count = 0
         self._parked_bytes = 0

@@ -63,10 +63,13 @@ class HostServices(Protocol):
         """Open the store that holds a queue's messages. The store calls `wake` when there is work."""
 
     def fullest_subscription(self, user: str) -> QueueHost:
-        """Return the host of the user's transient subscription that uses the most memory."""
+        """Return the host that uses the most memory among a user's in-memory subscription queues."""
 
     def delete_in_background(self, queue: CatalogQueue, fence: int = 0) -> None:
-        """Delete a queue from the catalog in the background, unless its fence is lifted."""
+        """Delete a queue from the catalog in the background.
+
+        If `fence` is not 0, the queue is deleted only if its entry still has that fence token.
+        """
 
     def on_host_ended(self, host: QueueHost, error: StreamlogError) -> None:
         """Clean up after a host that has ended with this error."""
@@ -118,7 +121,10 @@ class QueueHost:
         return self._backlog.store.ready_count + (self.groups.parked_count if self.groups else 0)
 
     def handle_request(self, attachment: LinkAttachment, request: pb.CarryRequest) -> None:
-        """Accept a link's next request. A publish starts at once, and all others are queued in order."""
+        """Accept a request that another node, or this one, has sent over its link to the queue.
+
+        A publish starts at once. All other requests are queued, and handled in order.
+        """
         if self.has_ended:
             return
         match request.WhichOneof("action"):
@@ -154,7 +160,10 @@ class QueueHost:
             self.tasks.start(self._run(), "host of a queue")
 
     def end(self, error: StreamlogError) -> None:
-        """End all links with this error. The node then calls `close`."""
+        """Stop hosting the queue, and send this error to every attached link.
+
+        `QueueHosts` then calls `close`.
+        """
         if self.has_ended:
             return
         self.has_ended = True
@@ -189,7 +198,7 @@ class QueueHost:
         self._is_running = False
 
     async def _run_round(self) -> None:
-        """Handle the queued requests, deliver messages, and apply expiry and deletion when unused."""
+        """Handle the queued requests, deliver and expire messages, and delete the queue if unused."""
         if self.needs_store:
             await self._open_store()
         self._check_still_host()
@@ -274,7 +283,10 @@ class QueueHost:
         self._waiting_since_ms = min(self._waiting_since_ms, now_ms) if is_waiting else inf
 
     async def _return_parked(self) -> None:
-        """Requeue the parked messages, so that they stay behind earlier ones that are also requeued."""
+        """Requeue the messages that were set aside for busy consumers of message groups.
+
+        Otherwise they could overtake earlier messages that are being requeued.
+        """
         if self.groups and self.groups.parked_count:
             await self._backlog.settle(self.groups.parked_receipts(), native.DISPOSITION_RELEASE)
             self.groups.clear_parked()
@@ -282,7 +294,10 @@ class QueueHost:
     # Links.
 
     def _add_recipient(self, attachment: LinkAttachment) -> None:
-        """Record that a link may hold messages, so that the next host waits for the link's node."""
+        """Record that a link's node may have unsettled messages of this queue.
+
+        After a failover, the next host waits for that node to report them.
+        """
         if recipients := self._backlog.store.recipients:
             recipients.add(attachment.member, attachment.link)
 
@@ -419,7 +434,11 @@ class QueueHost:
         to.send(response)
 
     def _check_usable(self, *, needs_counts: bool) -> None:
-        """Raise a retriable error if the queue is being deleted, or needed counts are unknown."""
+        """Raise a retriable error if the queue is being deleted.
+
+        With `needs_counts`, also raise it while the number of messages is still unknown after a
+        failover.
+        """
         if self.is_sealed:
             raise leader_unavailable_error(f"queue {self.queue.name!r} is being deleted")
         self._services.fences.check_unfenced(self.queue)
@@ -478,9 +497,10 @@ class QueueHost:
     async def _handle_query(
         self, to: LinkAttachment, request: pb.CarryRequest
     ) -> pb.CarryResponse | None:
-        """Answer a request other than a publish, an update or a session call.
+        """Answer a request such as a get, a browse, a purge, a deletion or a new consumer.
 
-        None means a later reply.
+        Return None if the reply is sent later, after a commit. Publishes, updates and calls about
+        message sessions have their own handlers.
         """
         backlog = self._backlog
         store = self._backlog.store
@@ -531,7 +551,10 @@ class QueueHost:
 
     @property
     def is_subscription(self) -> bool:
-        """Whether the queue holds one connection's subscription, which must not stop publishers."""
+        """Whether this is the in-memory queue behind one connection's topic subscription.
+
+        Such a queue must not block publishers when it is full.
+        """
         return (
             bool(self.queue.node)
             and self.queue.auto_delete
@@ -558,7 +581,7 @@ class QueueHost:
             self._wake_at(end_ms)
 
     async def _seal_if_allowed(self, seal: pb.Seal) -> None:
-        """Seal the queue for a deletion, after checking any conditions that it be unused or empty."""
+        """Stop serving the queue and begin its deletion, if it meets `if_unused` and `if_empty`."""
         fence = 0
         if seal.if_unused or seal.if_empty:
             self._check_deletion_conditions(seal)
@@ -583,7 +606,10 @@ class QueueHost:
         self._services.delete_in_background(self.queue, fence)
 
     async def _reconcile_fence(self) -> None:
-        """Resume serving if this host's deletion fence was lifted, and lift any other host's fence."""
+        """Resume serving the queue if the deletion that this host began has been cancelled.
+
+        Also cancel a deletion that another host has begun, by removing its fence from the catalog.
+        """
         if self._fence and self._fence != self.queue.fence:
             self.is_sealed = False
             self._fence = 0

@@ -113,7 +113,7 @@ class QueueHosts:
         )
 
     def check_unowned(self, name: str) -> None:
-        """Raise RESOURCE_RESERVED if the topic or native queue of this name belongs to a stored queue."""
+        """Raise RESOURCE_RESERVED if a topic or native queue holds a messaging queue's messages."""
         if isinstance(queue := self._stored_entries.get(name), CatalogQueue):
             kind = "exchange" if queue.forward_to else "queue"
             raise StreamlogError(
@@ -147,7 +147,10 @@ class QueueHosts:
         return max(sizes, key=sizes.__getitem__)
 
     def delete_in_background(self, queue: CatalogQueue, fence: int = 0) -> None:
-        """Delete a queue from the catalog, however long that takes, unless its fence is lifted."""
+        """Delete a queue from the catalog in the background, and retry for as long as that takes.
+
+        If `fence` is not 0, the queue is deleted only if its entry still has that fence token.
+        """
 
         async def delete() -> None:
             with suppress(StreamlogError):
@@ -191,14 +194,17 @@ class QueueHosts:
             self._schedule_check(new.stored_name, at_once=True)
 
     def _schedule_check(self, name: str, *, at_once: bool = False) -> None:
-        """Have `run` check whether a stored queue needs a host or a deletion on this node."""
+        """Have `run` check whether this node must start a queue's host, or delete the queue's storage."""
         if name in self._stored_entries:
             self._unlocated[name] = None
         if at_once:
             self._changes.notify()
 
     async def run(self) -> None:
-        """Start hosts and delete leftovers for the queues that this node coordinates, until cancelled."""
+        """Keep starting hosts for the queues that this node coordinates, until cancelled.
+
+        The loop also deletes the topics and native queues that deleted queues have left behind.
+        """
         while True:
             await self._changes.wait_until(lambda: self._unlocated, POLL_S)
             try:
@@ -213,14 +219,14 @@ class QueueHosts:
             self._wake_hosts_of_new_topics()
 
     def _wake_hosts_of_new_topics(self) -> None:
-        """Wake the hosts whose topics have appeared, as they do in a restore."""
+        """Wake the hosts of empty queues whose topics now exist, for example after a restore."""
         changed = self._storage.changed_topics()
         for name in self.running if changed is None else changed:
             if (host := self.running.get(name)) and host.needs_store:
                 host.wake()
 
     def _start_next_batch(self, names: dict[str, None]) -> None:
-        """Start the hosts or the deletions for up to STARTS_MAX of these names."""
+        """Take up to STARTS_MAX queue names, and start each one's host or the deletion of its storage."""
         for name in list(islice(names, STARTS_MAX)):
             del names[name]
             entry = self._stored_entries.get(name)
@@ -243,7 +249,10 @@ class QueueHosts:
 
 
 class LinkDispatcher:
-    """Passes one node's requests to the hosts of their queues, or to the relay of live messages."""
+    """Passes the requests that arrive from one node to the hosts of the queues that they are for.
+
+    Messages for Redis and NATS subscribers go to the `LiveRelay` instead.
+    """
 
     def __init__(
         self, hosts: QueueHosts, relay: LiveRelay, send: Callable[[pb.CarryResponse], None]

@@ -34,7 +34,7 @@ class QueueLifetime:
         self._last_used_ms = self._now_ms()
 
     def on_consumer_lost(self) -> None:
-        """Keep the queue for RETURN_MS, so that a consumer whose link has broken can return."""
+        """Keep the queue for RECONNECT_GRACE_MS, so that a consumer whose link has broken can return."""
         self.mark_used()
         self._kept_until_ms = self._last_used_ms + RECONNECT_GRACE_MS
 

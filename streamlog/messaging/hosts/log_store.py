@@ -29,18 +29,21 @@ TRIM_INTERVAL_S: Final = 5.0
 """Settled messages are deleted from the topic after this time."""
 SMALL_TRIM_BYTES: Final = 1 << 20
 SMALL_TRIMS_MAX: Final = 50
-"""A node makes at most this many small trims in TRIM_S, because each replaces a file on every replica."""
+"""The most small trims of a node per TRIM_INTERVAL_S. Each trim replaces a file on every replica."""
 SCAN_RECORDS: Final = 32
 
 
 class TrimRateLimiter:
-    """Limits the rate of one node's small trims."""
+    """Limits how often one node trims a queue's topic when the trim frees only a few bytes."""
 
     def __init__(self) -> None:
         self._times_s: deque[float] = deque(maxlen=SMALL_TRIMS_MAX)
 
     def try_acquire(self, size_bytes: int) -> bool:
-        """Return whether a trim that frees about this much may be made now, and count it if so."""
+        """Return whether a topic may be trimmed now to free about `size_bytes`.
+
+        A large trim is always allowed. A small one that is allowed counts against the rate limit.
+        """
         if size_bytes >= SMALL_TRIM_BYTES:
             return True
         now_s = asyncio.get_running_loop().time()
@@ -155,9 +158,9 @@ class NativeQueueStore(MessageStore):
         return self._worker.is_paused
 
     async def take_by_id(self, ids: Sequence[int]) -> list[TakenMessage]:
-        """Take messages by their ids in the session index.
+        """Take specific messages, named by their ids in the index of message sessions.
 
-        Each such delivery is committed first, so delivery counts are exact.
+        The deliveries are committed before the call returns, so that delivery counts are exact.
         """
         taken = self._as_taken(await self._worker.lease_by_id(ids))
         return [each._replace(redelivered=each.deliveries > 1) for each in taken]

@@ -29,7 +29,7 @@ _RECEIPT: Final = struct.Struct(">hQQ")
 
 
 class _Message(NamedTuple):
-    """A message in memory. Tuples sort by their first two fields, which gives the delivery order."""
+    """A message of an in-memory queue. Instances sort by priority and id, which is the delivery order."""
 
     negated_priority: int
     id: int

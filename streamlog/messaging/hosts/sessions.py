@@ -38,18 +38,23 @@ Responder = Callable[[pb.CarryResponse], None]
 
 
 class _Lock(NamedTuple):
+    """A receiver's lock on one message session, with the monotonic time at which it expires."""
+
     session: str
     end_ms: float
 
 
 def lock_lost_error() -> StreamlogError:
-    """Return the error for a holder whose lock has ended."""
+    """Return the SESSION_TAKEN_OVER error for a receiver whose lock on a message session has ended."""
     why = "the session's lock has ended; accept the session again, and renew its lock in time"
     return StreamlogError(Reason.SESSION_TAKEN_OVER, why)
 
 
 class MessageSessions:
-    """The locks and deliveries of one queue's message sessions. The host calls one method at a time."""
+    """Locks each Service Bus message session of a queue to one receiver, and delivers its messages.
+
+    The queue's host calls one method at a time.
+    """
 
     def __init__(
         self,
@@ -82,9 +87,10 @@ class MessageSessions:
     def handle_call(
         self, attachment: LinkAttachment, request: pb.SessionCall, answer: Responder
     ) -> None:
-        """Answer a session call, now or when a session becomes available. Raises StreamlogError.
+        """Handle a request to lock, renew or list message sessions, or to get or set a session's state.
 
-        Any call may be repeated.
+        A request to lock any session is answered once one is available. Every request may be repeated.
+        Raises StreamlogError.
         """
         token = request.token
         response = pb.CarryResponse()
@@ -108,7 +114,10 @@ class MessageSessions:
         answer(response)
 
     def release(self, token: int, how: native.Disposition = native.DISPOSITION_RELEASE) -> None:
-        """End a lock, or the wait for one. `how` applies to the messages that are not settled."""
+        """Release the session lock with this token, or cancel the request that is waiting for one.
+
+        `how` is the disposition of the session's unsettled messages.
+        """
         if waiting := self._waiting_accepts.pop(token, None):
             _, answer = waiting
             answer(pb.CarryResponse(error=to_proto(lock_lost_error())))
@@ -117,7 +126,10 @@ class MessageSessions:
             self._released_sessions.setdefault(lock.session, how)
 
     def detach(self, attachment: LinkAttachment) -> None:
-        """Forget the waiting calls of a broken link. Its node repeats them, and keeps its locks."""
+        """Forget the requests of a broken link that are waiting to lock a session.
+
+        The link's node repeats those requests, and keeps the locks that it already has.
+        """
         self._waiting_accepts = {
             token: (caller, answer)
             for token, (caller, answer) in self._waiting_accepts.items()
@@ -138,9 +150,9 @@ class MessageSessions:
         return pb.CarryResponse(sessions=[session])
 
     async def serve(self, consumers: HostedConsumers) -> float:
-        """Expire locks, grant waiting accepts, and deliver.
+        """Expire session locks, give free sessions to waiting receivers, and deliver messages.
 
-        Return the monotonic time of the next round.
+        Return the monotonic time at which this must be called again.
         """
         await self._index.catch_up()
         while self._next_lock_expiry_ms() <= self._clock.monotonic_ms():
@@ -164,7 +176,7 @@ class MessageSessions:
             del self._released_sessions[session]
 
     async def _reject_sessionless(self) -> None:
-        """Dead-letter the messages without a session id, if the queue has a place for them."""
+        """Dead-letter the messages without a session id, if the queue has a dead-letter exchange."""
         if self._options.dead_letter_exchange is None:
             return
         while taken := await self._take(self._index.next_ready_ids(NO_SESSION, STEP_MESSAGES)):

@@ -49,7 +49,7 @@ NEW_TOPIC_TIMEOUT_MS: Final = 5_000
 
 
 def native_queue_name(queue: CatalogQueue) -> str:
-    """Return the name of the native queue that has a queue's messages."""
+    """Return the name of the native queue that stores the messages of a queue of the catalog."""
     return queue.stored_name if queue.queue_id else queue.name.removeprefix(NATIVE_PREFIX)
 
 
@@ -85,7 +85,10 @@ class QueueStorage:
         )
 
     def check_topic_available(self, queue: CatalogQueue) -> None:
-        """Refuse a new queue whose topic has another purpose, because the queue would consume it."""
+        """Raise DECLARATION_CONFLICT if an unrelated topic has the name that a new queue's topic needs.
+
+        The queue would otherwise consume that topic's records.
+        """
         topic = self._view.topic(queue.stored_name)
         if topic and (len(topic.partitions) > 1 or self._view.purpose_of(topic) != QUEUE_PURPOSE):
             why = f"queue {queue.name!r} needs the topic {topic.name}, which has another purpose"
@@ -101,7 +104,7 @@ class QueueStorage:
     async def open_store(
         self, queue: CatalogQueue, wake: Callable[[], None], *, may_defer: bool
     ) -> MessageStore:
-        """Return the store of a stored or a native queue, creating what is missing behind it.
+        """Open a queue's message store, and create its topic and native queue if they are missing.
 
         With `may_defer`, a queue that has never had a message may get an `EmptyStore` instead.
         """
@@ -193,7 +196,10 @@ class QueueStorage:
             await self._cluster.wait_for_topic(name, NEW_TOPIC_TIMEOUT_MS)
 
     async def delete(self, leftover: DeletedQueueStorage) -> None:
-        """Delete a deleted queue's topic and native queue, and then the entry that blocks its name."""
+        """Delete the topic and the native queue that a deleted queue has left behind.
+
+        Then delete the catalog entry `leftover`, which has kept the queue's name from being reused.
+        """
         name = leftover.stored_name
         mirror = self._mirror
         native = await self._native_queue(name)

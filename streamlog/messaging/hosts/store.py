@@ -24,9 +24,9 @@ class TakenMessage(NamedTuple):
 
 
 class MessageStore:
-    """Keeps messages in order of priority and arrival. Its coroutines raise StreamlogError.
+    """The base class of the stores that keep one queue's messages, in order of priority and arrival.
 
-    The default methods behave like a store without messages and without a log.
+    The default methods behave like an empty store without a log. Coroutines raise StreamlogError.
     """
 
     topics: Sequence[str] = ()
@@ -38,7 +38,7 @@ class MessageStore:
 
     @property
     def ready_count(self) -> int:
-        """The number of messages that are not taken."""
+        """The number of messages that wait for delivery, not counting those that a consumer has."""
         return 0
 
     @property
@@ -51,14 +51,14 @@ class MessageStore:
 
     @property
     def has_leases(self) -> bool:
-        """Whether any worker may have unsettled messages, even one that the host does not know."""
+        """Whether any consumer may have unsettled messages, including a worker of the native queue."""
         return False
 
     @property
     def is_recovering(self) -> bool:
-        """Whether the former host's unsettled messages are still unknown.
+        """Whether the store has yet to learn, after a failover, which messages consumers still have.
 
-        The store wakes its host once they are known.
+        The store wakes its host once it knows.
         """
         return False
 
@@ -69,14 +69,15 @@ class MessageStore:
 
     @property
     def is_outdated(self) -> bool:
-        """Whether the host must open another store."""
+        """Whether the queue's host must replace this store, as when an empty queue gets a topic."""
         return False
 
     async def append(self, records: Sequence[Record], batch: Publish) -> int:
-        """Store the first records of a batch, and return their number. There may be none.
+        """Store the records that the queue admits from a published batch, and return their number.
 
-        If an earlier attempt has stored some, this stores nothing, and returns how many those were.
-        Each record's `timestamp_delta_ms` is its time of arrival.
+        `records` are the batch's first records, and may be empty. If an earlier attempt has stored part
+        of the same batch, nothing is stored, and that attempt's number is returned. Each record's
+        `timestamp_delta_ms` is its time of arrival.
         """
         raise NotImplementedError
 
@@ -89,22 +90,23 @@ class MessageStore:
         return []
 
     async def browse(self, first: int, count: int) -> tuple[list[Browsed], int]:
-        """Return up to `count` ready or taken messages from a sequence number on, and about a mebibyte.
+        """Read up to `count` messages and about 1 MiB without taking them, from sequence number `first`.
 
-        Also return the number at which to continue, or 0 if there are no more.
+        Delivered but unsettled messages are included. Also return the sequence number at which to
+        continue, or 0 if there are no more messages.
         """
         return [], 0
 
     def is_taken(self, receipt: bytes) -> bool:
-        """Return whether a receipt is still valid."""
+        """Return whether the delivery with this receipt is still unsettled."""
         return False
 
     async def get_taken(self, receipt: bytes) -> TakenMessage | None:
-        """Return a taken message again, unless the receipt is no longer valid."""
+        """Return the message of an unsettled delivery, or None if the receipt is no longer valid."""
         return None
 
     def settle(self, receipts: Sequence[bytes], how: Disposition) -> None:
-        """Settle taken messages. Those that return keep their place in the order."""
+        """Acknowledge, reject or requeue delivered messages. A requeued one keeps its position."""
 
     def purge(self) -> None:
         """Drop the ready messages."""
@@ -130,14 +132,15 @@ class MessageStore:
         call()
 
     async def wait_for_transactions(self) -> bool:
-        """Wait briefly for the open transactions whose messages `ready_count` counts.
+        """Wait briefly for the open transactions that have published to the queue.
 
-        Return whether all ended.
+        Return whether all of them have ended. `ready_count` includes the messages of such transactions,
+        although they may still abort.
         """
         return True
 
     async def claim_inherited(self, receipts: Sequence[bytes]) -> None:
-        """Take over the unsettled messages that a link received from the former host."""
+        """After a failover, take over the unsettled deliveries that a node got from the former host."""
 
     async def catch_up(self) -> None:
         """Read to the end of the log, so that all messages stored before the call can be taken."""

@@ -30,7 +30,10 @@ TAKEOVER_PAUSE_S: Final = 0.008
 
 
 class HubAttachment:
-    """One MQTT connection's registration at its hubs. Its coroutines raise StreamlogError."""
+    """Connects one MQTT connection to the hubs that store its session, and sends operations there.
+
+    Its coroutines raise StreamlogError.
+    """
 
     def __init__(self, core: MessagingCore, flow: FlowControl, user: str) -> None:
         self._core = core
@@ -87,7 +90,10 @@ class HubAttachment:
     async def _connect_to_hub(
         self, client: NotificationReceiver, since_ms: float, to: HubClient, **connect_fields: Any
     ) -> pb.Result:
-        """Send a Connect to one hub, and repeat it while the former connection is being closed."""
+        """Ask one hub to give this connection its session, and return the hub's result.
+
+        The request is repeated while the hub is still closing the session's former connection.
+        """
         self.check_connected()
         to.add_connection(self.connection_number, client)
         connect_fields |= {"may_wait": True, "is_spread": self.is_spread}
@@ -111,9 +117,10 @@ class HubAttachment:
             to.submit(pb.Operation(connection=self.connection_number, check=True))
 
     async def ensure_guest_session(self, client: NotificationReceiver) -> None:
-        """Prepare the connection for shared subscriptions, which may need a guest session.
+        """Give the connection a guest session at the central hub, if its own session is elsewhere.
 
-        A connection whose home is not the central hub also learns here if it has lost its session.
+        Only the central hub keeps shared subscriptions, so a client needs a session there to join one.
+        The call also raises an error if the connection has lost its session at another hub.
         """
         if self.home_hub.hub != CENTRAL_HUB:
             result = await self.call(self.home_hub, invite=True)
@@ -127,13 +134,13 @@ class HubAttachment:
         )
 
     def hub_of_packet_id(self, packet_id: int) -> HubClient:
-        """Return the client of the hub that sent the delivery with this packet id."""
+        """Return the `HubClient` for the hub that sent the delivery with this MQTT packet id."""
         return self.guest_hub if self.guest_hub and packet_id in GUEST_PACKET_IDS else self.home_hub
 
     def detach(self, expiry_s: int | None, last_copy: int) -> bool:
-        """Stop receiving notifications, and disconnect the guest session.
+        """Stop receiving the hubs' notifications, and disconnect any guest session at the central hub.
 
-        Return whether the home hub must still be sent a Leave.
+        Return whether the caller must still send a Leave operation to the hub that stores the session.
         """
         self.is_connected = False
         if self.guest_hub and self.guest_hub.connections.pop(self.connection_number, None):
@@ -145,7 +152,10 @@ class HubAttachment:
         return self.home_hub.connections.pop(self.connection_number, None) is not None
 
     def submit(self, to: HubClient, done: ResultCallback | None, **action: Any) -> None:
-        """Send an operation, and call `done` unless the connection has left or lost its session."""
+        """Send an operation to a hub, and call `done` with the result once it is committed.
+
+        `done` is not called if the connection has closed, or has lost its session.
+        """
 
         def answered(result: pb.Result) -> None:
             if done and self.is_connected and not result.is_stale:
@@ -188,12 +198,15 @@ class HubAttachment:
         return operation
 
     def check_connected(self) -> None:
-        """Raise INVALID_REQUEST if the connection has left."""
+        """Raise INVALID_REQUEST if the MQTT connection is closed."""
         if not self.is_connected:
             raise StreamlogError(Reason.INVALID_REQUEST, "the connection is closed")
 
     def add_unanswered_bytes(self, size_bytes: int) -> None:
-        """Charge bytes as not stored yet. Pass a negative number once they are stored."""
+        """Count bytes that were sent to a hub against the flow control of the connection and its user.
+
+        Pass a negative number once the hub has answered.
+        """
         self.unanswered_bytes += size_bytes
         self._flow.add_unstored_bytes(size_bytes)
         self._core.destinations.unstored_bytes.take(self.user, size_bytes)

@@ -47,7 +47,7 @@ RESTORED_GUEST_KEY: Final = 1 << 62
 
 
 class _SavedMailbox(NamedTuple):
-    """The values by which a `SavedCopy` names its session or its shared subscription."""
+    """The name by which a backup refers to an MQTT session or a shared subscription."""
 
     name: tuple[str, str, str]
     is_shared: bool
@@ -60,7 +60,10 @@ _Mailboxes = dict[int, _SavedMailbox]
 
 
 def backup_pieces(stored: CatalogState) -> Iterator[SavedPiece | None]:
-    """Yield the pieces of a backup, and None for each small step between them."""
+    """Yield a hub's persistent sessions and their messages, and its retained messages, for a backup.
+
+    None is yielded after each small step of work, so that the caller can let the event loop run.
+    """
     roots: dict[str | None, dict[int, bytes]] = defaultdict(dict)
     children: dict[int, list[bytes]] = defaultdict(list)
     for bucket in stored.rows:
@@ -131,9 +134,10 @@ def _session_name(session: SessionRow) -> tuple[str, str, str]:
 
 
 def merge_hub_pieces(pieces: Sequence[SavedPiece]) -> list[SavedPiece]:
-    """Merge the backup pieces of all hubs, with sessions first and guests joined to their sessions.
+    """Merge the backups of all hubs into one list, in which the sessions come before the messages.
 
-    A session keeps its guest key if its guest is missing.
+    A client's guest session, which holds its shared subscriptions at the central hub, is merged into
+    its main session. A main session whose guest session is missing keeps its `guest_key`.
     """
     sessions = [each for each in pieces if each.HasField("session")]
     guests = {_session_name(e.session): e for e in sessions if e.session.guest_key and not e.hub}
@@ -149,7 +153,10 @@ def merge_hub_pieces(pieces: Sequence[SavedPiece]) -> list[SavedPiece]:
 def divide_among_hubs(
     pieces: Sequence[SavedPiece], directory: HubDirectory
 ) -> dict[int, list[SavedPiece]]:
-    """Divide merged pieces among the hubs, with the central hub last. Raises INVALID_REQUEST."""
+    """Divide a backup's MQTT sessions and messages among the hubs that must restore them.
+
+    The central hub comes last in the result. Raises INVALID_REQUEST for invalid data.
+    """
     shares: dict[int, list[SavedPiece]] = defaultdict(list)
 
     def hub_for(copy: SavedCopy) -> int:
@@ -182,7 +189,10 @@ def divide_among_hubs(
 
 
 async def restore_pieces(hub: Hub, pieces: Sequence[SavedPiece]) -> None:
-    """Restore pieces at a hub, and wait until they are committed and their subscriptions are routed."""
+    """Restore backed-up MQTT sessions and messages at a hub, and wait for the commit.
+
+    Also wait until every node routes messages to the restored subscriptions.
+    """
     for each in pieces:  # An older node has not checked them.
         for part in (each, *each.backlog):
             _check_piece(part)
@@ -203,7 +213,10 @@ async def restore_pieces(hub: Hub, pieces: Sequence[SavedPiece]) -> None:
 
 
 def _check_piece(piece: SavedPiece) -> None:
-    """Refuse a piece on which the hub's work would fail, because that would stop its node."""
+    """Raise INVALID_REQUEST if a backed-up session or message is malformed.
+
+    The hub would otherwise fail while restoring it, which would stop the node.
+    """
     parse(Record, piece.message.record)
     keys = {(pattern_of_filter(filter_of_pattern(e.pattern)), e.group) for e in piece.subscriptions}
     if (

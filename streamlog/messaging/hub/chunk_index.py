@@ -18,7 +18,11 @@ DeliveryOptions = tuple[int, bool, tuple[int, ...]]
 
 
 class ChunkEntry(NamedTuple):
-    """One waiting delivery in a chunk: its row number, its message's number and offset, and options."""
+    """Points to one MQTT delivery whose message waits on disk, in the topic `__mailboxes`.
+
+    It has the row numbers of the delivery and of its message, the message's offset, and the options
+    with which it is delivered.
+    """
 
     copy: int
     message: int
@@ -27,7 +31,7 @@ class ChunkEntry(NamedTuple):
 
 
 def encode_index(entries: Sequence[ChunkEntry]) -> bytes:
-    """Serialize at least one entry."""
+    """Serialize and compress the list of a chunk's deliveries, which must not be empty."""
     *numbers, options = zip(*entries, strict=True)
     copies, messages, offsets = ([b - a for a, b in pairwise((0, *each))] for each in numbers)
     places = {each: place for place, each in enumerate(dict.fromkeys(options))}
@@ -47,12 +51,15 @@ def decode_index(data: bytes) -> list[ChunkEntry]:
 
 
 def to_mailbox_record(number: int, record: bytes, expires_at_ms: int) -> Record:
-    """Return the form in which `__mailboxes` stores a message."""
+    """Return the record that stores a waiting MQTT message in the topic `__mailboxes`."""
     value = MessageRow(record=record, expires_at_ms=expires_at_ms).SerializeToString()
     return Record(key=number.to_bytes(8), value=value)
 
 
 def message_from_record(record: Record | None, entry: ChunkEntry) -> MessageRow | None:
-    """Return an entry's message, or None if a forced recovery has lost it or reused its offset."""
+    """Decode the message that `entry` points to from its record in `__mailboxes`.
+
+    Return None if a forced recovery has lost the record, or has reused its offset for another message.
+    """
     is_right = record is not None and record.key == entry.message.to_bytes(8)
     return MessageRow.FromString(record.value) if record is not None and is_right else None

@@ -48,7 +48,11 @@ Records = Mapping[int, Record]
 
 
 class ChunkPacker:
-    """Packs the mailboxes' waiting copies into chunks, and unpacks them. It runs in the hub's rounds."""
+    """Frees the memory of waiting MQTT deliveries once their messages are on disk, and restores them.
+
+    Consecutive deliveries of one subscriber are replaced by a *chunk*, which holds only their offsets
+    in `__mailboxes`. This class does no I/O, and its work runs through `Hub.run_in_round`.
+    """
 
     def __init__(self, rows: HubRows, mailboxes: HubMailboxes) -> None:
         self._rows = rows
@@ -66,7 +70,10 @@ class ChunkPacker:
     def take_unwritten(
         self, remaining: deque[Mailbox]
     ) -> HubWork[tuple[list[Mailbox], list[HubMessage]]]:
-        """Take the next mailboxes, and return them with the messages to write before `pack`."""
+        """Take the next mailboxes off `remaining`, and find their messages that are not on disk yet.
+
+        Return the mailboxes and those messages. The caller writes the messages, and then calls `pack`.
+        """
         taken = list[Mailbox]()
         messages = dict[HubMessage, None]()
         count = 0
@@ -86,7 +93,7 @@ class ChunkPacker:
         return taken, list(messages)
 
     def pack(self, mailboxes: Sequence[Mailbox]) -> HubWork[None]:
-        """Replace the waiting copies whose messages are already on disk by chunks."""
+        """Replace waiting deliveries whose messages are on disk by chunks, which hold their offsets."""
         for mailbox in mailboxes:
             for run in self._packable_runs(mailbox):
                 written = list(
@@ -101,7 +108,11 @@ class ChunkPacker:
             yield
 
     def _packable_runs(self, mailbox: Mailbox) -> list[list[MailboxCopy]]:
-        """Return the unsent copies before a mailbox's first chunk, and those behind its last."""
+        """Return the runs of a mailbox's unsent deliveries that may be moved from memory to disk.
+
+        There are at most two: the deliveries before the mailbox's first on-disk chunk, and those after
+        its last.
+        """
         rows = mailbox.waiting.values()
         is_served = not (
             self._is_memory_scarce or (isinstance(mailbox, HubSession) and not mailbox.member)
@@ -142,9 +153,10 @@ class ChunkPacker:
         self._add_chunk(mailbox, entries, size_bytes, disk_bytes, expires_at_ms)
 
     def _small_chunks_before(self, copies: list[MailboxCopy]) -> list[MailboxChunk]:
-        """Return the chunks to merge with a mailbox's last copies, newest first.
+        """Return the small on-disk chunks that directly precede these deliveries, newest first.
 
-        Each merge at least doubles a chunk, so that a copy is seldom encoded again.
+        The caller merges them with the deliveries into one chunk. Each merge at least doubles a chunk,
+        so that a delivery is seldom encoded again.
         """
         rows = reversed(copies[0].mailbox.waiting.values())
         found = list[MailboxChunk]()
@@ -183,7 +195,10 @@ class ChunkPacker:
     # From the disk to memory.
 
     def next_to_read(self) -> dict[MailboxChunk, list[ChunkEntry]]:
-        """Return the next chunks to read from disk, each with as many first entries as memory allows."""
+        """Return the next on-disk chunks whose deliveries subscribers are ready for.
+
+        Each chunk comes with the entries to read, which are only its first few if memory is scarce.
+        """
         found = dict[MailboxChunk, list[ChunkEntry]]()
         count = 0
         size_bytes = 0
@@ -211,7 +226,7 @@ class ChunkPacker:
     def unpack(
         self, chunks: Mapping[MailboxChunk, list[ChunkEntry]], records: Records
     ) -> HubWork[None]:
-        """Turn the given first entries of each chunk back into copies, and send them."""
+        """Turn chunk entries whose records were read from disk back into deliveries, and send them."""
         for chunk, entries in chunks.items():
             if self._rows.by_number.get(chunk.number) is chunk:
                 yield from self._unpack_chunk(chunk, entries, records)
@@ -259,7 +274,10 @@ class ChunkPacker:
     # Freeing the disk.
 
     def oldest_chunks(self, below: int) -> list[MailboxChunk]:
-        """Return the next chunks that keep `__mailboxes` from being trimmed up to an offset."""
+        """Return a batch of the chunks that refer to offsets of `__mailboxes` lower than `below`.
+
+        These chunks keep the topic from being trimmed up to that offset.
+        """
         found = list[MailboxChunk]()
         count = 0
         size_bytes = 0
@@ -274,7 +292,10 @@ class ChunkPacker:
     def relocate(
         self, chunk: MailboxChunk, entries: list[ChunkEntry], disk_bytes: int
     ) -> HubWork[None]:
-        """Point a chunk at its messages' new offsets, unless the chunk has changed meanwhile."""
+        """Update a chunk's offsets after its messages were rewritten at the end of `__mailboxes`.
+
+        Do nothing if the chunk has been replaced or deleted meanwhile.
+        """
         if self._rows.by_number.get(chunk.number) is chunk:
             is_wanted = chunk in self._mailboxes.chunks_to_read
             self._mailboxes.delete(chunk, keeps_place=True)
@@ -288,11 +309,11 @@ class ChunkPacker:
         yield
 
     def first_needed_offset(self, end: int) -> int:
-        """Return the lowest offset to which a chunk refers, or else `end`."""
+        """Return the lowest offset of `__mailboxes` that a waiting delivery needs, but at most `end`."""
         return min([end, *(int(offset) for offset, _ in self._mailboxes.chunks[:1])])
 
     def release_unneeded_records(self, end: int) -> HubWork[int]:
-        """Stop using the records below `first_needed_offset`, and return that offset."""
+        """Return the offset up to which `__mailboxes` may be trimmed, and never refer below it again."""
         self.first_usable_offset = max(self.first_usable_offset, self.first_needed_offset(end))
         yield
         return self.first_usable_offset
@@ -303,7 +324,7 @@ def _is_unsent(row: MailboxCopy | MailboxChunk) -> bool:
 
 
 def _split_into_chunks(copies: list[MailboxCopy]) -> Iterator[list[MailboxCopy]]:
-    """Divide copies into chunks."""
+    """Split deliveries into lists that each fit the count and size limits of one on-disk chunk."""
     part = list[MailboxCopy]()
     size_bytes = 0
     for copy in copies:

@@ -26,7 +26,10 @@ OUTCOME_KEPT_MS: Final = 3_600_000
 
 
 class HubTransactions:
-    """The transactions that one hub takes part in. They share the memory limit of its forwards."""
+    """Holds the messages that transactions publish through one hub, until each transaction ends.
+
+    Their memory counts against the same limit as that of `HubForwards`.
+    """
 
     def __init__(
         self,
@@ -53,7 +56,7 @@ class HubTransactions:
         self._rows.set_timer(row, self._rows.now_ms + OUTCOME_KEPT_MS)
 
     def delete(self, row: HubTransaction) -> None:
-        """Delete a transaction's row. Its messages still go to all their destinations."""
+        """Forget a transaction, and free its memory. Messages that it has committed are still sent."""
         self._memory.release(row.user, row.size_bytes)
         self._rows.delete(row)
 
@@ -62,9 +65,9 @@ class HubTransactions:
         self.register_row(row)
 
     def commit(self, vhost: str, user: str, request: pb.Commit) -> HubWork[int]:
-        """Commit a transaction's messages in one step, and return a number for `collect_outcome`.
+        """Publish all messages of a transaction in one commit of the hub. Raises HUB_FULL.
 
-        Raises HUB_FULL.
+        Return the number with which `collect_outcome` reports whether all destinations stored them.
         """
         yield from self._check_room(vhost, user, request)
         self._save_and_register(commit := HubTransaction(user))
@@ -72,7 +75,10 @@ class HubTransactions:
         return commit.number
 
     def stage(self, request: pb.StageRequest, serial: int) -> HubWork[int | StreamlogError]:
-        """Keep messages until their transaction ends. Return a number for `collect_outcome`, or a refusal."""
+        """Store a transaction's messages without publishing them, until `end` commits or aborts it.
+
+        Return the number to pass to `collect_outcome`, or the error if the hub has no room.
+        """
         producer_id = request.writer.producer.producer_id
         if producer_id in self.staged and (known := self.staged[producer_id][1]).serial == serial:
             return known.number
@@ -89,7 +95,11 @@ class HubTransactions:
         return row.number
 
     def end(self, producer_id: int, serial: int, *, commit: bool) -> HubWork[None]:
-        """Apply a transaction's outcome. An earlier staged one has lost its marker, and is aborted."""
+        """Publish a producer's staged messages if their transaction has committed, or else drop them.
+
+        Messages that an earlier transaction of the producer has staged are dropped too, because the
+        marker with that transaction's outcome was lost.
+        """
         if producer_id not in self.staged or self.staged[producer_id][1].serial > serial:
             return
         _, row = self.staged.pop(producer_id)
@@ -130,9 +140,9 @@ class HubTransactions:
                 yield
 
     def collect_outcome(self, number: int) -> None:
-        """Forget a finished transaction, and raise any destination's refusal.
+        """Forget a finished transaction, and raise the error of any destination that refused a message.
 
-        A retriable error means that its messages are still being stored.
+        Raise a retriable error instead while the transaction's messages are still being stored.
         """
         if not isinstance(commit := self._rows.by_number.get(number), HubTransaction):
             raise StreamlogError(

@@ -132,7 +132,10 @@ class HubConnection:
         self.is_resumed = await self._attachment.connect(self, row, clean_start=options.clean_start)
 
     def leave(self, *, send_will: bool = False, expiry_s: int | None = None) -> None:
-        """Disconnect from the session after all earlier operations. Only the first call counts."""
+        """Disconnect from the MQTT session, after all earlier operations have been sent.
+
+        The client's will is published only with `send_will`. Further calls do nothing.
+        """
         self._listener = None
         self._on_end = _ignore
         self.publisher.confirm = _ignore
@@ -152,7 +155,7 @@ class HubConnection:
             self._outbox.close(leave, has_will=send_will and self._has_will)
 
     async def wait_until_left(self) -> None:
-        """Wait for up to LEAVE_S until `leave` is committed."""
+        """Wait for up to LEAVE_TIMEOUT_S until the hub has committed the disconnect that `leave` sent."""
         await self._core.destinations.changes.wait_until(
             lambda: not self._attachment.unanswered_bytes, LEAVE_TIMEOUT_S
         )
@@ -162,7 +165,10 @@ class HubConnection:
     def publish_exactly_once(
         self, packet_id: int, envelope: Envelope, body: bytes, done: AcceptCallback
     ) -> bool:
-        """Publish with QoS 2 unless the packet id is in use. Return whether there is a destination."""
+        """Publish a message with QoS 2, and return whether it has any destination.
+
+        A message whose packet id is still in use is a duplicate, and is not published again.
+        """
         self._attachment.check_connected()
         try:
             has_destination = bool(self.publisher.route_checked(envelope))
@@ -260,9 +266,10 @@ class HubConnection:
     async def _run_for_filters(
         self, filters: Sequence[SubscribeOptions], work: Callable[[SubscribeOptions], Awaitable[T]]
     ) -> list[T]:
-        """Run `work` for each filter, several at a time.
+        """Run `work` for each MQTT topic filter, in concurrent batches, and return the results in order.
 
-        A group has at most one filter with wildcards, because that may match many retained messages.
+        A batch has at most one filter with wildcards, because such a filter may match many retained
+        messages.
         """
         results: list[T] = []
         self.publisher.send_now()
@@ -306,9 +313,9 @@ class HubConnection:
         return None
 
     def is_expected_ack(self, packet_id: int, qos: int, *, completes: bool) -> bool:
-        """Return whether an acknowledgement fits its delivery's QoS and stage.
+        """Return whether a client's PUBACK, PUBREC or PUBCOMP is the right reply to this delivery now.
 
-        Any acknowledgement fits an unknown packet id.
+        Any of them is accepted for an unknown packet id.
         """
         if (stage := self.in_flight.get(packet_id)) is None:
             return True
@@ -334,10 +341,11 @@ class HubConnection:
             asyncio.get_running_loop().call_soon(self.wake)
 
     def mark_received(self, packet_id: int, done: Callable[[bool], None]) -> None:
-        """Handle a PUBREC: never repeat this QoS 2 delivery, and pass `done` whether it is known.
+        """Handle a PUBREC, so that this QoS 2 delivery is never sent again.
 
-        An unknown id of a resumed session gets no answer. Its delivery may be about to be repeated,
-        and the client must still recognize it then.
+        `done` is called with whether the packet id is known. In a resumed session, an unknown id gets
+        no answer at all, because its delivery may be about to be repeated, and the client must still
+        recognize the id then.
         """
 
         def released(result: pb.Result) -> None:

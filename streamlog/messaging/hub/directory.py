@@ -34,12 +34,15 @@ CREATION_RETRY_MS: Final = 10_000
 
 
 def hub_of(to: CatalogBinding) -> int:
-    """Return the hub that gets a destination's messages. For most kinds, that is the central one."""
+    """Return the number of the hub that gets the messages for a binding's destination.
+
+    That is the central hub, unless the destination stands for the subscribers of another hub.
+    """
     return int(to.destination or CENTRAL_HUB) if to.kind == SUBSCRIBERS else CENTRAL_HUB
 
 
 def subscribers_binding(hub: int, vhost: str = "") -> CatalogBinding:
-    """Return the destination that stands for the subscribers of one hub."""
+    """Return a binding whose destination stands for all MQTT subscribers at one hub."""
     return CatalogBinding(vhost, "", SUBSCRIBERS, str(hub or ""))
 
 
@@ -70,7 +73,7 @@ class HubDirectory:
         )
 
     def home_hub_of(self, vhost: str, user: str, client_id: str) -> int:
-        """Return the hub at which a new session of this name is created."""
+        """Return the number of the hub that stores a new MQTT session of this user and client id."""
         count = len(self.hub_numbers) - 1
         return 1 + partition_of(f"{vhost}\0{user}\0{client_id}", count) if count else CENTRAL_HUB
 
@@ -95,9 +98,10 @@ class HubDirectory:
         return found
 
     async def create_hubs_if_due(self) -> None:
-        """Create `__sessions`, and so the other hubs, if the cluster can now use them.
+        """Create the topic `__sessions` if the cluster is ready to spread MQTT sessions over more hubs.
 
-        This never fails.
+        Each of the topic's partitions runs one hub. A failure raises nothing, and a later call tries
+        again.
         """
         if not self._is_creation_due():
             return

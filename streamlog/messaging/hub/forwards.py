@@ -48,7 +48,11 @@ REFUSED_RECEIPT_KEPT_MS: Final = 300_000
 
 
 class HubForwards:
-    """A hub's QoS 2 receipts, and the messages that it must still send to other destinations."""
+    """Records which QoS 2 messages a hub has received, and holds the messages that it must pass on.
+
+    A *receipt* records the packet id of a received message, so that a duplicate is recognized. A
+    *forward* is a message that another hub, a topic or a queue has yet to store.
+    """
 
     def __init__(
         self,
@@ -69,7 +73,7 @@ class HubForwards:
         """How many messages of each session wait to go through the central hub, by session name."""
 
     def register_row(self, row: Qos2Receipt | PendingForward) -> None:
-        """Add a saved receipt or forward to the in-memory indexes, and charge its memory."""
+        """Index a stored `Qos2Receipt` or `PendingForward`, and count its memory against its user."""
         if isinstance(row, Qos2Receipt):
             row.session.qos2_receipts[row.packet_id] = row
             self.memory.take(row.session.user, ROW_OVERHEAD_BYTES)
@@ -92,10 +96,10 @@ class HubForwards:
             receipt.forwards += 1
 
     def accept_once(self, session: HubSession, accept: pb.Accept) -> HubWork[None]:
-        """Publish a QoS 2 message, unless its packet id already has a receipt. Raises HUB_FULL.
+        """Publish a QoS 2 message, unless its packet id shows it to be a duplicate. Raises HUB_FULL.
 
-        After a refusal, a client may repeat the message or use its packet id for another one. A
-        repetition goes only to the destinations that have refused it.
+        After a refusal, a client may repeat the message, or use the packet id for another message. A
+        repeated message goes only to the destinations that have refused it.
         """
         receipt = session.qos2_receipts.get(accept.packet_id)
         checksum = zlib.crc32(accept.record)
@@ -111,13 +115,13 @@ class HubForwards:
         self._notify_if_stored(receipt)
 
     def delete_receipt(self, row: Qos2Receipt) -> None:
-        """Delete a receipt. Its message still goes to all its destinations."""
+        """Forget the packet id of a received QoS 2 message. The message is still forwarded."""
         del row.session.qos2_receipts[row.packet_id]
         self.memory.release(row.session.user, ROW_OVERHEAD_BYTES)
         self._rows.delete(row)
 
     def save_and_register(self, row: Qos2Receipt | PendingForward) -> None:
-        """Save a new receipt or forward, and add it to the in-memory indexes."""
+        """Store a new `Qos2Receipt` or `PendingForward`, and add it to the in-memory indexes."""
         self._rows.save(row)
         self.register_row(row)
 
@@ -128,7 +132,11 @@ class HubForwards:
         receipt: Qos2Receipt | None,
         only: tuple[str, ...] = (),
     ) -> HubWork[None]:
-        """Route a session's message to all its destinations. A message without a receipt is a will."""
+        """Route an MQTT client's message, and deliver or forward it to each destination.
+
+        `receipt` is None for a will. If `only` is not empty, it has the labels of the only destinations
+        to use.
+        """
         envelope = decode_message(record)[0]
         message = HubMessage(record)
         found = route_message(self._node.topology, session.vhost, envelope, envelope.exchange)
@@ -156,7 +164,11 @@ class HubForwards:
     def _first_hubs_for(
         self, session: HubSession, routed: list[CatalogBinding], only: tuple[str, ...]
     ) -> list[CatalogBinding]:
-        """Return the hubs to which a message goes first."""
+        """Return the hubs to which this hub must send a client's message directly.
+
+        A retained message goes only to the central hub, which passes it on. So do the client's later
+        messages until it has arrived there, so that they keep their order.
+        """
         vhost = session.vhost
         if only:
             refused = [CatalogBinding.from_destination_label(vhost, each) for each in only]
@@ -173,7 +185,10 @@ class HubForwards:
     def _send_to(
         self, to: CatalogBinding, user: str, message: HubMessage, receipt: int
     ) -> HubWork[None]:
-        """Publish a message to this hub's subscribers, or else forward it. Raises HUB_FULL."""
+        """Deliver a message to this hub's subscribers, or queue it for the other destination `to`.
+
+        Raises HUB_FULL.
+        """
         if to.kind not in HUB_KINDS or hub_of(to) != self._rows.hub:
             self.save_and_register(
                 PendingForward(to.vhost, to.kind, to.destination, user, message, receipt)
@@ -190,7 +205,7 @@ class HubForwards:
     def _send_to_other_hubs(
         self, vhost: str, user: str, message: HubMessage, receipt: int
     ) -> HubWork[None]:
-        """Send a message that has passed the central hub to the other hubs with subscribers for it."""
+        """Pass a message that the central hub now has on to the other hubs with subscribers for it."""
         routes = self._subscriptions.matching_routes(
             vhost, decode_message(message.record)[0].routing_key
         )
@@ -210,9 +225,10 @@ class HubForwards:
         )
 
     def next_hub_request(self, to: CatalogBinding) -> HubWork[pb.TellRequest]:
-        """Return the next batch for another hub, which recognizes it by its first forward.
+        """Return the request that carries the next batch of waiting messages to another hub.
 
-        The other hub's answer says how many it has taken, so a repetition may be longer.
+        The other hub recognizes a repeated batch by the row number of its first message. Its answer
+        says how many messages it has taken, so a repeated batch may be longer than the original.
         """
         request = pb.TellRequest(member=self._rows.hub + 1, batch=self.by_destination[to][0].number)
         for each in _first_batch(self.by_destination[to]):
@@ -229,7 +245,11 @@ class HubForwards:
     def next_stamped_batch(
         self, to: CatalogBinding, stamp: BatchStamp
     ) -> HubWork[list[PendingForward]]:
-        """Return the batch that a former leader has already stamped, or else stamp a new batch."""
+        """Return the next batch of messages for a topic or queue, marked with a stamp for deduplication.
+
+        If a former leader of the hub has already stamped a batch, return that batch unchanged.
+        Otherwise give a new batch the stamp `stamp`.
+        """
         if (waiting := self.by_destination[to])[0].stamp:
             return list(takewhile(lambda each: each.stamp, waiting))
         for each in (batch := _first_batch(waiting)):
@@ -241,7 +261,10 @@ class HubForwards:
     def finish_batch(
         self, to: CatalogBinding, count: int, refusals: Refusals, position: int = 0
     ) -> HubWork[bool]:
-        """Delete the forwards of a batch, and return whether the destination has more."""
+        """Remove the first `count` messages that waited for a destination, which has now answered.
+
+        Record the destination's refusals, and return whether more messages wait for it.
+        """
         for index in range(count):
             receipt = self._find_receipt((row := self.by_destination[to].popleft()).receipt)
             if index in refusals:
@@ -269,7 +292,7 @@ class HubForwards:
         return to in self.by_destination
 
     def check_room(self, user: str, size_bytes: int) -> None:
-        """Raise HUB_FULL unless the user's share of the memory has room for this many more bytes."""
+        """Raise HUB_FULL if the user's unfinished QoS 2 messages and commits cannot grow by this size."""
         if not self.memory.may_take(user, size_bytes):
             why = f"unfinished QoS 2 messages and commits may have {self.memory.limit:,} bytes"
             raise StreamlogError(Reason.HUB_FULL, why + self.memory.explain_refusal(user))

@@ -21,7 +21,11 @@ CHECKS_PER_S: Final = 1_000
 
 
 async def expire_guest_sessions(hub_clients: HubClients, hub: Hub) -> None:
-    """Keep asking whether the sessions of disconnected guests still exist, and end the other guests."""
+    """Keep ending the guest sessions whose main MQTT sessions no longer exist.
+
+    A guest session holds, at the central hub, the shared subscriptions of a client whose main session
+    is at another hub. That hub is asked regularly about each guest that has no connection.
+    """
     awaiting_answer = set[HubSession]()
     guests = hub.state.guests
 

@@ -61,14 +61,14 @@ class DecodedMessage:
         """A cache in which protocol adapters may keep their encodings of the message."""
 
     def add_holder(self) -> int:
-        """Count one more waiting delivery, and return the bytes that it adds."""
+        """Count a new waiting delivery of this message, and return the memory that it adds in bytes."""
         self.holders += 1
         if self.holders == 1:
             return DELIVERY_OVERHEAD_BYTES + DECODED_OVERHEAD_BYTES + self.size_bytes
         return DELIVERY_OVERHEAD_BYTES
 
     def remove_holder(self) -> int:
-        """Count one waiting delivery less, and return the bytes that this frees."""
+        """Stop counting one waiting delivery of this message, and return the bytes that this frees."""
         self.holders -= 1
         if self.holders == 0:
             return DELIVERY_OVERHEAD_BYTES + DECODED_OVERHEAD_BYTES + self.size_bytes
@@ -82,12 +82,12 @@ class DecodedMessage:
 
 
 class NotificationReceiver(Protocol):
-    """The callbacks by which an `HubClient` passes a hub's notifications to one connection."""
+    """The callbacks by which a `HubClient` passes a hub's notifications to one MQTT connection."""
 
     def on_notification(
         self, hub: int, notification: pb.Notice, message: DecodedMessage | None
     ) -> None:
-        """Handle a delivery, the answer to an Accept, or the hub's order to close the connection."""
+        """Handle a hub's notification: a delivery, the result of a publish, or an order to disconnect."""
 
     def wake(self) -> None:
         """Let the adapter take the deliveries that have arrived."""
@@ -100,7 +100,7 @@ class NotificationReceiver(Protocol):
 
 
 class HubClients(dict[int, "HubClient"]):
-    """A node's hub clients, by the numbers of their hubs. A missing one is created on access."""
+    """One node's `HubClient` for each MQTT hub, by hub number. A missing one is created on access."""
 
     def __init__(
         self,
@@ -123,7 +123,8 @@ class HubClients(dict[int, "HubClient"]):
     async def wait_for_cleanup(self, hubs: Iterable[int], what: str) -> None:
         """Wait until these hubs have removed the data of deleted users and virtual hosts.
 
-        Raises LEADER_NOT_AVAILABLE, which says that `what` cannot be created.
+        If they do not, raise LEADER_NOT_AVAILABLE with a message that `what`, such as "a user", cannot
+        be created now.
         """
         for hub in hubs:
             call = partial(self[hub].call, "ReviewUsers", pb.ReviewUsersRequest(), pb.Result)
@@ -161,7 +162,10 @@ class HubClient:
         self._is_listening = False
 
     def add_connection(self, connection: int, client: NotificationReceiver) -> None:
-        """Pass a connection's notifications to a receiver, until that is removed from `connections`."""
+        """Start passing the hub's notifications for one MQTT connection to `client`.
+
+        To stop, remove the connection from `connections`.
+        """
         self.connections[connection] = client
         if not self._is_listening:
             self._is_listening = True
@@ -170,9 +174,10 @@ class HubClient:
     def submit(
         self, operation: pb.Operation, done: ResultCallback | None = None, since_ms: float = 0
     ) -> None:
-        """Have an operation committed after all earlier ones, and then call `done`.
+        """Queue an operation for the hub, and call `done` with its result once it is committed.
 
-        For a repeated operation, `since_ms` is the monotonic time of its first attempt.
+        Operations are applied in the order of their submission. For a repeated operation, `since_ms` is
+        the monotonic time of its first attempt.
         """
         self.pending_operations.append((operation, done, since_ms or self._clock.monotonic_ms()))
         if not self._is_sending:
@@ -189,7 +194,8 @@ class HubClient:
     ) -> None:
         """Send serialized records to this hub's subscribers, and then call `done` with any refusals.
 
-        With a connection, they are refused if the connection has lost its session at this hub.
+        If `connection` is given, the records are refused if that MQTT connection has lost its session
+        at this hub.
         """
         refusals = dict[int, StreamlogError]()
         is_retained = to.kind == RETAINED
@@ -213,7 +219,7 @@ class HubClient:
             self.submit(operation, partial(answered, index))
 
     async def forward_until_answered(self, request: pb.TellRequest) -> pb.TellResponse:
-        """Send a batch that a local hub forwards to this hub, and retry until it is answered."""
+        """Send this client's hub a batch of messages from a hub on this node, retrying until answered."""
         while True:
             with suppress(StreamlogError):
                 return await self.call("TellHub", request, pb.TellResponse)

@@ -33,7 +33,10 @@ class MqttDelivery(NamedTuple):
 
 
 class LastCopies(NamedTuple):
-    """The numbers of the last QoS 1 or 2 deliveries that a connection has taken, by their hub."""
+    """The row numbers of the last QoS 1 or 2 deliveries that an MQTT connection's adapter has taken.
+
+    One is for the central hub, and one for the other hub that the connection may use.
+    """
 
     central: int
     other: int
@@ -87,7 +90,7 @@ class DeliveryInbox:
         return delivery
 
     def clear(self) -> LastCopies:
-        """Drop all waiting deliveries, and return how far the connection has taken deliveries."""
+        """Drop all waiting deliveries, and return the numbers of the last ones that the adapter took."""
         while self.deliveries:
             delivery = self.deliveries.pop()
             self._release_memory(delivery.message)

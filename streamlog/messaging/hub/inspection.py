@@ -43,7 +43,7 @@ ListingKey = tuple[str, ...]
 
 
 def hub_limits(state: HubState) -> dict[str, SharedLimit]:
-    """Return the hub's limited resources, by the names that the API and the metrics use."""
+    """Return the usage and limit of a hub's sessions, subscriptions and memory, by their metric names."""
     return {
         "sessions": state.session_shares,
         "subscriptions": state.subscriptions.shares,
@@ -54,7 +54,10 @@ def hub_limits(state: HubState) -> dict[str, SharedLimit]:
 
 
 def describe_hub(hub: Hub, now_ms: float) -> pb.DescribeMqttResponse:
-    """Summarize the hub. `now_ms` is a monotonic time."""
+    """Report an MQTT hub's counts, its use of its limits, and destinations that are stuck.
+
+    `now_ms` is a monotonic time.
+    """
     state = hub.state
     limits = hub_limits(hub.state)
     stuck = (
@@ -84,7 +87,10 @@ def _partition_name(hub: int) -> str:
 
 
 def merge_hub_descriptions(parts: Sequence[pb.DescribeMqttResponse]) -> pb.DescribeMqttResponse:
-    """Combine the totals of several hubs. Each limit applies to one hub, so the fullest one is shown."""
+    """Combine the reports of several MQTT hubs into one, by adding up their counts.
+
+    Each limit applies to a single hub, so its usage is that of the hub which uses the most.
+    """
     return pb.DescribeMqttResponse(
         sessions=sum(each.sessions for each in parts),
         retained=sum(each.retained for each in parts),
@@ -109,9 +115,10 @@ def listing_key_of(summary: pb.MqttSessionSummary) -> ListingKey:
 async def merge_session_pages(
     pages: Sequence[pb.ListMqttSessionsResponse],
 ) -> AsyncIterator[tuple[ListingKey, pb.MqttSessionSummary]]:
-    """Merge one page of each hub, up to the last key that all pages cover.
+    """Merge one page of MQTT sessions from each hub, and yield the sessions in sorted order.
 
-    The central hub's page must come first, so that each guest is added to its session.
+    Stop at the last key that all pages cover. The central hub's page must come first, so that the
+    shared subscriptions of each guest session are added to its main session.
     """
     end = min(
         [listing_key_of(each.sessions[-1]) for each in pages if each.next_page_token], default=None
@@ -136,7 +143,7 @@ async def merge_session_pages(
 async def list_session_summaries(
     state: HubState, topology: Topology, request: pb.ListMqttSessionsRequest, after: ListingKey
 ) -> AsyncIterator[tuple[ListingKey, pb.MqttSessionSummary]]:
-    """Yield the requested sessions, and then the shared subscriptions."""
+    """Yield a hub's MQTT sessions that match the request's filters, and then its shared subscriptions."""
     async for place, each in _iterate_mailboxes(state, after):
         name = (
             each.client_id
@@ -223,7 +230,7 @@ async def end_sessions(hub: Hub, found: list[HubSession], why: StreamlogError) -
 async def list_retained(
     state: HubState, vhost: str, pattern: str, after: ListingKey = ()
 ) -> AsyncIterator[tuple[ListingKey, HubRetainedMessage]]:
-    """Yield the messages that match a pattern. An empty `vhost` stands for all virtual hosts."""
+    """Yield a hub's retained messages that match a pattern. An empty `vhost` means all virtual hosts."""
     indexes = state.retained.by_vhost
     prefix = ".".join(["", *takewhile(lambda word: word not in ("*", "#"), pattern.split("."))])
     levels = tuple(filter_of_pattern(pattern).split("/"))
@@ -236,7 +243,7 @@ async def list_retained(
 
 
 def retained_summary(row: HubRetainedMessage, payload_bytes: int) -> pb.RetainedMessageSummary:
-    """Describe a message, with the beginning of its payload."""
+    """Describe a retained message for an operator, with the first `payload_bytes` of its payload."""
     body = (record := Record.FromString(row.message.record)).value
     return pb.RetainedMessageSummary(
         vhost=row.vhost,
@@ -267,7 +274,10 @@ async def delete_retained(hub: Hub, found: list[HubRetainedMessage]) -> None:
 async def _iterate_between(
     index: SortedDict[Any, Any] | None, after: Any, before: Any = None
 ) -> AsyncIterator[tuple[Any, Any]]:
-    """Yield the items between two keys. The index may change during the pauses."""
+    """Yield the items of a sorted dict between two exclusive keys, pausing for the event loop.
+
+    The dict may change during a pause.
+    """
     while index and (
         keys := list(islice(index.irange(after, before, (False, False)), STEP_ENTRIES))
     ):

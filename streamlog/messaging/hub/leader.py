@@ -57,7 +57,12 @@ _LOG = logging.getLogger(__name__)
 
 
 class Hub:
-    """One hub of MQTT sessions, during one term of its partition. Its coroutines raise StreamlogError."""
+    """Keeps a share of the MQTT sessions and delivers their messages, while this node leads their log.
+
+    It works in *rounds*. Each round applies the waiting work in memory, commits the changes as one
+    record, and only then answers. An instance lasts for one Raft term. Its coroutines raise
+    StreamlogError.
+    """
 
     def __init__(
         self,
@@ -102,7 +107,7 @@ class Hub:
         """Whether the node's metadata about users has caught up since this hub started."""
 
     async def run_in_round(self, work: HubWork[ResultT], *, confirms: bool = False) -> ResultT:
-        """Run work on `state` in the next round, and return its result once that is committed.
+        """Run the generator `work` as part of the hub's next commit, and then return its result.
 
         The work must not raise. It is skipped if the caller is cancelled before it begins. With
         `confirms`, a majority confirms that this hub still leads, even if nothing has changed.
@@ -116,7 +121,10 @@ class Hub:
         return result
 
     def _with_forced_commit(self, work: HubWork[ResultT]) -> HubWork[ResultT]:
-        """Run work, and make the round commit even if nothing has changed."""
+        """Wrap `work` so that the hub commits afterwards, even if nothing has changed.
+
+        The commit proves that this node still leads the hub.
+        """
         self.state.must_commit = True
         return (yield from work)
 
@@ -178,7 +186,10 @@ class Hub:
             await self._tasks.stop()
 
     async def _run_round(self) -> None:
-        """Apply the waiting work, commit the changed rows, and release answers and notifications."""
+        """Apply the waiting work, commit its changes as one record, and then send the results.
+
+        The results are the answers to the callers, and the notifications for MQTT connections.
+        """
         state = self.state
         results = list[object]()
         state.rows.now_ms = self._clock.wall_ms()
@@ -227,7 +238,10 @@ class Hub:
             return result
 
     async def _commit_until_done(self, change: catalog_pb2.Change) -> None:
-        """Retry a change until it is committed. An empty one confirms that this node still leads."""
+        """Commit a change to the hub's log, and retry until that succeeds.
+
+        An empty change only confirms that this node still leads the hub.
+        """
         log_at_ms = self._clock.monotonic_ms() + UNLOGGED_FAILURE_MS
         while True:
             try:
@@ -248,7 +262,7 @@ class Hub:
                 done.set_result(result)
 
     def _clean_up(self) -> HubWork[None]:
-        """Remove the data of deleted users, virtual hosts and nodes, and handle the rows that are due."""
+        """Remove the data of deleted users, virtual hosts and nodes, and handle expiries and wills."""
         state = self.state
         vhosts = self._mirror.topology.vhosts
         self._routes.expire_unused(state.rows.now_ms)
@@ -272,7 +286,10 @@ class Hub:
     # Background tasks.
 
     def _take_over_routes(self) -> None:
-        """Compare the catalog's routes to this hub with its subscriptions, and schedule repairs."""
+        """Compare the catalog's bindings to this hub with the hub's subscriptions, after an election.
+
+        Schedule the declaration of the missing bindings, and the removal of the unused ones.
+        """
         topology = self._mirror.topology
         used = self.state.subscriptions.by_route
         keys = [
@@ -310,7 +327,11 @@ class Hub:
     async def _apply_route_commands(
         self, commands: list[tuple[catalog_pb2.Action, CatalogBinding]], turn: int
     ) -> Sequence[object]:
-        """Change routes, such that a deposed hub or a late command cannot remove a needed one."""
+        """Declare or delete the catalog bindings that route messages to this hub.
+
+        Each command is tied to this term, so that a former leader or a delayed command cannot delete a
+        binding that is needed.
+        """
         if self.number == CENTRAL_HUB:  # The central hub shares its term with the catalog.
             outcomes = await self._catalog.execute_all(commands)
             await self._mirror.wait_for_version(self._replica.state.version)
@@ -364,7 +385,10 @@ class Hub:
     async def _retry_until_scheduled(
         self, to: CatalogBinding, records: list[bytes], refusals: dict[int, StreamlogError]
     ) -> Refusals:
-        """Retry delayed messages until their schedule has room, as their transaction is committed."""
+        """Retry the delayed messages that a full delay queue has refused, and return the final refusals.
+
+        They must not be given up, because their transaction is already committed.
+        """
         while again := [
             index for index in sorted(refusals) if is_transient_refusal(refusals[index])
         ]:

@@ -47,7 +47,7 @@ class MailboxServices(Protocol):
         """Return whether a subscription's user may still read its pattern."""
 
     def on_messages_dropped(self, mailbox: Mailbox, count: int) -> None:
-        """Count and log messages that a mailbox has lost."""
+        """Count and log the messages that were dropped for a session or a shared subscription."""
 
     def count_messages(self, outcome: str, messages: int) -> None:
         """Add to the node's counter of the messages that had this outcome."""
@@ -73,11 +73,15 @@ class HubMailboxes:
         """The chunks whose messages could be sent if they were in memory."""
 
     def is_nearly_full(self, mailbox: Mailbox) -> bool:
-        """Return whether a mailbox has reached four fifths of its limit."""
+        """Return whether a subscriber's backlog has reached 80% of its size limit."""
         return 5 * mailbox.size_bytes >= 4 * self.limit_bytes
 
     def check_room(self, copies: Iterable[MailboxCopy], *, may_drop: bool = True) -> None:
-        """Raise HUB_FULL if a full mailbox would have to refuse one of a message's new copies."""
+        """Raise HUB_FULL if a subscriber's backlog has no room for its new delivery of a message.
+
+        Nothing is checked if the operator has chosen that full backlogs drop messages, unless
+        `may_drop` is False.
+        """
         needed = 0
         for copy in copies if self.refuses_when_full or not may_drop else ():
             if copy.qos:
@@ -86,9 +90,10 @@ class HubMailboxes:
                     raise StreamlogError(Reason.HUB_FULL, why, retry_after_ms=1_000)
 
     def put(self, copy: MailboxCopy, *, is_checked: bool = False) -> HubWork[None]:
-        """Deliver a new copy: send it at once with QoS 0, or else store it if the limits allow that.
+        """Give a message to one subscriber: send it at once with QoS 0, or else add it to the backlog.
 
-        A copy that has passed `check_room` is kept in any case, unless full mailboxes drop.
+        The message is dropped if the backlog is full. With `is_checked`, it has passed `check_room`,
+        and is kept in any case, unless the operator has chosen that full backlogs drop messages.
         """
         mailbox = copy.mailbox
         message = copy.message
@@ -108,7 +113,10 @@ class HubMailboxes:
         yield
 
     def store_and_send(self, copy: MailboxCopy) -> HubWork[None]:
-        """Store a new copy with QoS 1 or 2 regardless of the limits, and send it if there is room."""
+        """Add a QoS 1 or 2 delivery to its subscriber's backlog, ignoring the backlog's size limits.
+
+        Then send the subscriber as many waiting messages as it has room for.
+        """
         self._save_and_register(copy)
         yield from self.send_waiting(copy.mailbox)
 
@@ -143,9 +151,10 @@ class HubMailboxes:
         self.register_row(copy)
 
     def register_row(self, row: MailboxCopy | MailboxChunk) -> None:
-        """Add a saved copy or chunk to its mailbox, and charge its memory.
+        """Add a stored delivery, or a chunk of on-disk deliveries, to its subscriber's backlog.
 
-        It goes to the end, unless the mailbox has kept a position for its number.
+        The row's memory is counted against the subscriber's user. The row goes to the end of the
+        backlog, unless `delete` has kept a position for its number.
         """
         mailbox = row.mailbox
         mailbox.waiting[row.number] = row
@@ -172,10 +181,10 @@ class HubMailboxes:
             self._rows.set_timer(row, message.expires_at_ms)
 
     def delete(self, row: MailboxCopy | MailboxChunk, *, keeps_place: bool = False) -> None:
-        """Delete a waiting or in-flight row.
+        """Delete a waiting or in-flight delivery, or a chunk of on-disk deliveries, from its backlog.
 
-        With `keeps_place`, its position in the mailbox is kept, and the caller must register a row
-        with the same number.
+        With `keeps_place`, the row's position in the backlog is kept, and the caller must register
+        another row with the same number.
         """
         mailbox = row.mailbox
         if not keeps_place:
@@ -220,15 +229,19 @@ class HubMailboxes:
         self.disk_bytes -= chunk.disk_bytes
 
     def expire(self, row: MailboxCopy | MailboxChunk) -> None:
-        """Delete a row whose messages have expired, or whose mailbox ends, and count them."""
+        """Delete a delivery or an on-disk chunk of deliveries, and count its messages as expired.
+
+        This is also used when the session or the shared subscription ends.
+        """
         self._services.count_messages("expired", row.count if isinstance(row, MailboxChunk) else 1)
         self.delete(row)
 
     def discard_all(self, mailbox: Mailbox) -> HubWork[None]:
-        """Delete the messages of a mailbox that ends. Messages from a shared subscription return to it.
+        """Delete all messages of a session or a shared subscription that is ending.
 
-        A QoS 2 message that the client may have received does not return, and counts as dropped
-        there.
+        A message that the session got from a shared subscription goes back to that subscription. The
+        exception is a QoS 2 message that the client may have received, which counts as dropped by the
+        subscription.
         """
         for row in list(mailbox.waiting.values()):
             group = self._rows.by_number.get(row.origin) if isinstance(row, MailboxCopy) else None
@@ -245,12 +258,15 @@ class HubMailboxes:
             yield
 
     def mark_undelivered(self, session: HubSession, last_copy: int) -> None:
-        """Mark the in-flight copies after `last_copy` as never sent to the client by its node."""
+        """Record that a session's in-flight deliveries above number `last_copy` missed the client.
+
+        The client's node had not passed them to the connection when that closed.
+        """
         for copy, is_repeated in session.in_flight.items():
             copy.is_undelivered = copy.number > last_copy and not is_repeated
 
     def requeue_in_flight(self, session: HubSession) -> None:
-        """Move a session's in-flight copies to the front of its waiting ones."""
+        """Move a session's unacknowledged deliveries to the front of its backlog, to be sent again."""
         for copy in reversed(session.in_flight):
             session.waiting[copy.number] = copy
             session.waiting.move_to_end(copy.number, last=False)
@@ -260,7 +276,7 @@ class HubMailboxes:
     # Sending.
 
     def send_waiting(self, mailbox: Mailbox) -> HubWork[None]:
-        """Send the waiting copies for which a session, or a shared subscription's members, have room."""
+        """Send a session or a shared subscription its waiting messages, up to the in-flight limits."""
         if isinstance(mailbox, SharedSubscription):
             if len(mailbox.waiting) == 1 or mailbox.all_busy_at_ms != self._rows.now_ms:
                 while mailbox.waiting and (
@@ -283,7 +299,10 @@ class HubMailboxes:
             yield
 
     def _first_copy(self, mailbox: Mailbox) -> MailboxCopy | None:
-        """Return a mailbox's first waiting copy. If it is on disk, request its chunk and return None."""
+        """Return the first waiting delivery of a backlog.
+
+        If that delivery is on disk, ask for it to be read, and return None.
+        """
         if isinstance(first := next(iter(mailbox.waiting.values())), MailboxCopy):
             return first
         self.chunks_to_read[first] = None
@@ -317,7 +336,7 @@ class HubMailboxes:
         self.delete(first)
 
     def _send_copy(self, session: HubSession, copy: MailboxCopy) -> None:
-        """Give a copy a packet id if it has none, and queue its delivery for the session's node."""
+        """Queue a QoS 1 or 2 delivery for the client's node, after giving it a packet id if needed."""
         is_repeated = bool(copy.packet_id) and not copy.is_undelivered
         copy.is_undelivered = False
         if not copy.packet_id:

@@ -26,7 +26,11 @@ from streamlog.serving.error_mapping import to_proto
 def apply_batch(
     state: HubState, request: pb.TellRequest, is_full: Callable[[], bool]
 ) -> HubWork[pb.TellResponse]:
-    """Apply a node's batch of operations at most once. Stop early if the round becomes full."""
+    """Apply a batch of MQTT operations from a node or another hub, and return their results.
+
+    A repeated batch is not applied again, and gets the earlier response. Stop early if `is_full` says
+    that the hub's next commit is large enough.
+    """
     send_queue = state.send_queues[request.member]
     response = pb.TellResponse()
     edits = state.rows.edit_count
@@ -60,7 +64,7 @@ def apply_batch(
 def _apply_operation(
     state: HubState, send_queue: NodeSendQueue, operation: pb.Operation
 ) -> HubWork[dict[str, Any]]:
-    """Apply one operation, and return the fields of its Result."""
+    """Apply one operation, such as a connect or a publish, and return the fields of its `pb.Result`."""
     if (action := operation.WhichOneof("action")) == "publish":
         return (yield from _apply_publish(state, send_queue, operation))
     state.must_commit = True
@@ -176,6 +180,6 @@ def _apply_to_session(
 
 
 def _needs_commit(record: bytes) -> bool:
-    """Return whether a message is retained, or has a QoS with which its client repeats it."""
+    """Return whether a publish must be committed, because it is retained or has QoS 1 or 2."""
     properties = decode_message(record)[0].properties
     return bool(properties.get("qos", 1) or properties.get("retain"))

@@ -32,7 +32,7 @@ AcceptCallback = Callable[[StreamlogError | None], None]
 
 
 class PublishOutbox:
-    """The messages of one connection that the hubs have not stored yet."""
+    """Sends the messages that one MQTT connection publishes to the hubs, and keeps their order."""
 
     def __init__(self, core: MessagingCore, attachment: HubAttachment) -> None:
         self._destinations = core.destinations
@@ -100,7 +100,10 @@ class PublishOutbox:
         self._enqueue(send, needs_home=hubs[0].kind == RETAINED)
 
     async def store_repeated(self, to: CatalogBinding, records: Sequence[bytes]) -> Refusals:
-        """Send a repeated message to one destination, after all earlier ones. Raises StreamlogError."""
+        """Send a message that the client has repeated to one hub, and return any refusals.
+
+        This first waits until the connection's earlier messages are stored. Raises StreamlogError.
+        """
         await self._destinations.changes.wait_until(lambda: not self._in_flight)
         # Each repetition of a retained message would reach the hubs that do not refuse it.
         for hub in self._hub_clients.directory.hub_numbers[1:] if to.kind == RETAINED else ():
@@ -112,7 +115,10 @@ class PublishOutbox:
         return await answers.get()
 
     def put_exactly_once(self, packet_id: int, record: bytes) -> None:
-        """Send a QoS 2 message through the home hub. The caller adds its callbacks to `pending_accepts`."""
+        """Send a QoS 2 message to the hub that stores the client's session, which routes it exactly once.
+
+        To learn the outcome, the caller adds a callback to the packet id's entry in `pending_accepts`.
+        """
 
         def accepted(_: StreamlogError | None) -> None:
             self._attachment.add_unanswered_bytes(-len(record))
@@ -124,14 +130,17 @@ class PublishOutbox:
         self._enqueue(partial(self._send_accept, accept), needs_home=True)
 
     def close(self, leave: Callable[[], None], *, has_will: bool) -> None:
-        """Call `leave` as soon as neither the Leave nor the will can overtake a message."""
+        """Call `leave`, which disconnects the session, once it cannot overtake a published message.
+
+        With `has_will`, the will that the disconnect publishes must not overtake a message either.
+        """
         self._send_leave = leave
         self._has_will = has_will
         self._fail_unanswered()
         self._send_waiting()
 
     def _fail_unanswered(self) -> None:
-        """Fail the messages that await the home hub, whose answers cannot reach a closed connection."""
+        """Fail the messages that the session's hub has not answered, because the connection is closed."""
         offered = [key for key, (accept, _) in self.pending_accepts.items() if accept.token]
         for _, callbacks in list(map(self.pending_accepts.pop, offered)):
             callbacks[0](leader_unavailable_error("the connection is closed"))
@@ -148,7 +157,11 @@ class PublishOutbox:
         self._send_waiting()
 
     def _send_waiting(self) -> None:
-        """Send the waiting messages whose path is free, and then any Leave that is due."""
+        """Send the queued messages that cannot overtake earlier ones, and then any pending disconnect.
+
+        A message goes either directly to its subscribers' hubs or through the session's hub. It waits
+        while messages are in flight on the other path.
+        """
         while self._waiting:
             through_home = self._waiting_for_home > 0 or (
                 self._is_through_home and not self._attachment.is_connected
@@ -170,13 +183,16 @@ class PublishOutbox:
     # The home hub's answers.
 
     def resend_unanswered(self) -> None:
-        """Repeat the unanswered messages, because their answers may have been lost."""
+        """Resend the messages that the session's hub has not answered, as answers may have been lost."""
         for accept, _ in self.pending_accepts.values():
             if accept.token:
                 self._send_accept(accept)
 
     def _send_accept(self, accept: pb.Accept) -> None:
-        """Send an Accept with a new token, so that the answers to earlier attempts are ignored."""
+        """Ask the session's hub to publish a message exactly once.
+
+        Each attempt has a new token, so that the answers to earlier attempts are ignored.
+        """
         accept.token = token = next(self._destinations.ids)
 
         def answered(result: pb.Result) -> None:
@@ -188,7 +204,10 @@ class PublishOutbox:
         self._attachment.submit(self._attachment.home_hub, answered, accept=accept)
 
     def on_accept_result(self, notification: pb.Notice) -> None:
-        """Complete a message when the home hub has answered its latest Accept."""
+        """Pass the hub's result for an exactly-once publish to its callbacks.
+
+        The result of any attempt but the latest is ignored.
+        """
         accept, callbacks = self.pending_accepts.get(notification.packet_id, (None, []))
         if accept is not None and accept.token == notification.token:
             del self.pending_accepts[notification.packet_id]

@@ -16,7 +16,11 @@ from streamlog.transactions.v1.transactions_pb2 import MarkerRequest
 
 
 class HubParticipant:
-    """Passes staged messages and markers to a hub, in the order of their arrival."""
+    """Lets this node's MQTT hubs take part in transactions.
+
+    It passes a transaction's messages, and later its commit or abort marker, to the hub in the order of
+    their arrival.
+    """
 
     def __init__(
         self, runner: HubRunner, calls: PartitionLeaderCalls, transactions: InternalTransactions

@@ -17,10 +17,10 @@ PAGE_BYTES: Final = 256 << 10
 
 
 class RetainedMessages:
-    """The retained messages of all virtual hosts.
+    """Keeps the MQTT retained message of each routing key, in all virtual hosts.
 
-    A key is indexed with a dot on both sides. The keys below any level are then one range of the
-    sorted index, which ends where the last dot is replaced by the next character, a slash.
+    The sorted index stores the key `a.b` as `.a.b.`. All keys below `a` then lie between `.a.` and
+    `.a/`, because the slash is the character after the dot.
     """
 
     def __init__(self, rows: HubRows) -> None:
@@ -33,7 +33,10 @@ class RetainedMessages:
         return index.get(f".{key}.") if (index := self.by_vhost.get(vhost)) else None
 
     def put(self, new: HubRetainedMessage) -> None:
-        """Replace a key's retained message. Raises HUB_FULL, and then changes nothing."""
+        """Set the retained message of a routing key.
+
+        If the message does not fit into memory, raise HUB_FULL and keep the former one.
+        """
         old = self.get(new.vhost, new.key)
         growth = new.message.size_bytes - (old.message.size_bytes if old else 0)
         if growth > 0 and not self.memory.may_take(new.user, growth):
@@ -63,9 +66,10 @@ class RetainedMessages:
     def matching(
         self, vhost: str, pattern: str, after: str = ""
     ) -> Iterator[HubRetainedMessage | None]:
-        """Yield the retained messages that match a pattern, and None for each step without a match.
+        """Yield the retained messages that match a pattern, starting behind the index key `after`.
 
-        Only the last word of the pattern may be `#`. `after` is a key in the form of the index.
+        None is yielded for each step without a match, so that the caller can let the event loop run.
+        Only the last word of the pattern may be `#`. An index key has the form `.a.b.`.
         """
         if index := self.by_vhost.get(vhost):
             yield from _match_below(index, ".", pattern.split("."), after)
@@ -91,7 +95,7 @@ class RetainedMessages:
 def _match_below(
     index: SortedDict[str, HubRetainedMessage], prefix: str, words: list[str], after: str
 ) -> Iterator[HubRetainedMessage | None]:
-    """Yield the messages below a prefix of the index that match the remaining words of a pattern."""
+    """Yield the retained messages whose index keys are `prefix` followed by a match of `words`."""
     end = prefix[:-1] + "/"
     if not words:
         yield index.get(prefix) if prefix > after else None

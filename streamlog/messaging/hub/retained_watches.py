@@ -24,9 +24,11 @@ _RetainedUpdates = dict[str, tuple[int, HubRetainedMessage | None]]
 
 
 class RetainedWatches:
-    """Records the retained messages that arrive while new subscriptions fetch the existing ones.
+    """Keeps a new MQTT subscription from missing retained messages that change while it starts.
 
-    Watches are not stored, because a node repeats a subscription that fails.
+    The subscriber's node fetches the existing retained messages from the central hub. Meanwhile, a
+    *watch* at this hub records those that arrive. Watches are not stored, because a node repeats a
+    subscription that fails.
     """
 
     def __init__(self, rows: HubRows) -> None:
@@ -37,14 +39,17 @@ class RetainedWatches:
         """The latest messages by their numbers at the central hub, so that sessions share them."""
 
     def begin(self, session: HubSession, pattern: str) -> None:
-        """Begin or restart a watch for a session's pattern. Every node must have the pattern's route."""
+        """Start, or start again, recording the retained messages that match a session's new pattern.
+
+        Every node must already route the pattern's messages to this hub.
+        """
         self.by_route.setdefault((session.vhost, pattern), {})[session] = {}
         self._patterns.setdefault(session, {})[pattern] = None
 
     def record_update(
         self, routes: Iterable[RouteKey], key: str, position: int, new: HubRetainedMessage | None
     ) -> None:
-        """Record a new or deleted retained message in the watches of these routes."""
+        """Record a new or deleted retained message for the starting subscriptions to these patterns."""
         for route in routes:
             for noted in self.by_route.get(route, {}).values():
                 noted[key] = position, new
@@ -52,9 +57,10 @@ class RetainedWatches:
     def merge_with_page(
         self, session: HubSession, pattern: str, page: pb.RetainedPage
     ) -> list[HubRetainedMessage]:
-        """Return a fetched page's messages, corrected by the updates that the watch has recorded.
+        """Return a page of retained messages from the central hub, with the changes since its fetch.
 
-        Raises LEADER_NOT_AVAILABLE if the watch was lost.
+        Raise LEADER_NOT_AVAILABLE if the recording of changes for this subscription was lost in a
+        failover.
         """
         if (noted := self.by_route.get((session.vhost, pattern), {}).get(session)) is None:
             raise leader_unavailable_error("the session's hub has changed during the subscription")
@@ -73,7 +79,7 @@ class RetainedWatches:
         return found if page.after else [*found, *filter(None, newer.values())]
 
     def _deduplicate(self, number: int, new: HubMessage) -> HubMessage:
-        """Return this hub's existing row for a fetched message if it has one, or else the new row."""
+        """Return the stored copy of a fetched retained message if this hub has one, or else `new`."""
         known = self._fetched.get(number)
         if known and self._rows.by_number.get(known.number) is known:
             return known
@@ -81,7 +87,10 @@ class RetainedWatches:
         return new
 
     def end(self, session: HubSession, pattern: str | None = None) -> list[RouteKey]:
-        """End one or all of a session's watches, and return their routes."""
+        """Stop recording retained messages for one of a session's patterns, or for all of them.
+
+        Return the virtual host and the pattern of each recording that has ended.
+        """
         patterns = self._patterns.get(session, {})
         routes = [(session.vhost, each) for each in patterns if pattern in (None, each)]
         for route in routes:
@@ -93,7 +102,7 @@ class RetainedWatches:
         return routes
 
     def forget_unused(self) -> None:
-        """Forget the fetched messages that no mailbox holds."""
+        """Remove the cached retained messages that no subscriber's backlog holds any longer."""
         if self._fetched:
             rows = self._rows.by_number
             held = [each for each in self._fetched.items() if rows.get(each[1].number) is each[1]]

@@ -31,7 +31,10 @@ RouteKey = tuple[str, str]
 
 
 class HubRoutes:
-    """The catalog bindings that lead to one hub, and the changes to them that are pending."""
+    """Tracks the catalog bindings that make publishers send messages to one MQTT hub.
+
+    There is one such binding, or *route*, for each pattern that has subscriptions at the hub.
+    """
 
     def __init__(self, hub: int, used: Collection[RouteKey]) -> None:
         self._used = used
@@ -48,18 +51,18 @@ class HubRoutes:
 
     @property
     def has_commands(self) -> bool:
-        """Whether routes wait to be declared or deleted."""
+        """Whether any of the hub's bindings wait to be declared in the catalog, or deleted from it."""
         return bool(self.to_declare or self._to_delete)
 
     @property
     def has_unused(self) -> bool:
-        """Whether some routes may be unused, so that `expire_unused` must run again."""
+        """Whether any binding may have lost its last subscription, so that `expire_unused` must run."""
         return bool(self._unused_since_ms)
 
     def require(self, route: RouteKey, user: str) -> None:
-        """Raise StreamlogError unless every node has the route.
+        """Raise StreamlogError unless every node routes this pattern's messages to the hub.
 
-        A missing route is scheduled for declaration, and the error is then retriable.
+        If the pattern has no binding yet, one is scheduled for declaration, and the error is retriable.
         """
         if route not in self._declared:
             if len(self.to_declare) < PENDING_DECLARES_MAX:
@@ -69,17 +72,20 @@ class HubRoutes:
             raise refusal.with_traceback(None)
 
     def schedule_removal(self, routes: Iterable[RouteKey], now_ms: int) -> None:
-        """Have routes deleted after UNUSED_MS, unless they are used at that time."""
+        """Delete these bindings after UNUSED_ROUTE_KEPT_MS, unless they have a subscription by then."""
         for each in routes:
             self._unused_since_ms[each] = now_ms
             self._unused_since_ms.move_to_end(each)
 
     def forget_vhost(self, vhost: str) -> None:
-        """Forget the routes of a virtual host that the catalog has deleted."""
+        """Forget the bindings of a deleted virtual host, which the catalog has already removed."""
         self._declared = {key: each for key, each in self._declared.items() if key[0] != vhost}
 
     def expire_unused(self, now_ms: int) -> None:
-        """Schedule the deletion of routes that have stayed unused. All changes must be committed."""
+        """Schedule the deletion of the bindings that have had no subscription for long enough.
+
+        Call this only while the hub has no uncommitted changes.
+        """
         for route, since_ms in list(islice(self._unused_since_ms.items(), COMMANDS_MAX)):
             if abs(now_ms - since_ms) < UNUSED_ROUTE_KEPT_MS:
                 return
@@ -89,7 +95,10 @@ class HubRoutes:
                 self._to_delete[route] = None
 
     def next_commands(self) -> list[tuple[pb.Action, CatalogBinding]]:
-        """Return the next commands for the catalog. Report their outcomes before asking for more."""
+        """Return the next bindings to declare in the catalog or to delete from it, each with its action.
+
+        Call `report_outcome` for each of them before calling this again.
+        """
         deleted = [(pb.ACTION_DELETE, each, "") for each in islice(self._to_delete, COMMANDS_MAX)]
         wanted = [
             (pb.ACTION_DECLARE, *each) for each in islice(self.to_declare.items(), COMMANDS_MAX)
@@ -102,7 +111,10 @@ class HubRoutes:
     def report_outcome(
         self, action: pb.Action, binding: CatalogBinding, error: StreamlogError | None, now_ms: int
     ) -> None:
-        """Record the outcome of a command. After a retriable error, `next_commands` returns it again."""
+        """Record whether the catalog has declared or deleted a binding.
+
+        After a retriable error, `next_commands` returns the same command again.
+        """
         if error and is_temporary_error(error):
             return
         self._to_delete.pop(route := (binding.vhost, binding.key), None)

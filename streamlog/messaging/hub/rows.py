@@ -27,7 +27,10 @@ HubWork = Generator[None, None, ResultT]
 
 @dataclass(slots=True, eq=False, kw_only=True)
 class HubRow:
-    """The base class of everything that a hub stores. `number` is 0 until the row is saved."""
+    """The base class of the objects that an MQTT hub stores in its log, such as sessions and messages.
+
+    `number` identifies the row within its hub, and is 0 until the row is saved.
+    """
 
     number: int = 0
     due_ms: int = 0
@@ -36,7 +39,10 @@ class HubRow:
 
 @dataclass(slots=True, eq=False)
 class HubMessage(HubRow):
-    """A message in a hub. It is stored for as long as another row refers to it."""
+    """A message that an MQTT hub stores once for all its subscribers.
+
+    It is kept for as long as a delivery, a retained message or a pending forward refers to it.
+    """
 
     record: bytes
     expires_at_ms: int = 0
@@ -53,7 +59,7 @@ class HubMessage(HubRow):
 
     @property
     def size_bytes(self) -> int:
-        """The memory that is charged for the message."""
+        """The bytes that the message counts as against the hub's memory limits."""
         return len(self.record) + ROW_OVERHEAD_BYTES
 
 
@@ -138,7 +144,10 @@ class HubSubscription(HubRow):
 
 @dataclass(slots=True, eq=False)
 class MailboxCopy(HubRow):
-    """One message's entry in one mailbox. A copy with QoS 0 is never saved."""
+    """The pending delivery of one message to one MQTT session or shared subscription.
+
+    A delivery with QoS 0 is never stored.
+    """
 
     mailbox: Mailbox
     message: HubMessage
@@ -153,13 +162,16 @@ class MailboxCopy(HubRow):
 
     @property
     def size_bytes(self) -> int:
-        """The memory that is charged for the copy, without its message."""
+        """The bytes that the delivery counts as against memory limits, not including its message."""
         return ROW_OVERHEAD_BYTES + 16 * len(self.identifiers)
 
 
 @dataclass(slots=True, eq=False)
 class MailboxChunk(HubRow):
-    """An immutable row that replaces consecutive unsent copies, whose messages are on disk."""
+    """A run of one subscriber's unsent deliveries whose messages were moved to disk.
+
+    It holds only their offsets in `__mailboxes` and their options, and is never changed.
+    """
 
     mailbox: Mailbox
     index: bytes
@@ -171,7 +183,7 @@ class MailboxChunk(HubRow):
 
     @property
     def memory_bytes(self) -> int:
-        """The memory that is charged for the chunk itself, whose messages are on disk."""
+        """The bytes that the chunk's index counts as against memory limits. Its messages are on disk."""
         return ROW_OVERHEAD_BYTES + 2 * len(self.index)
 
 
@@ -214,7 +226,10 @@ class PendingForward(HubRow):
 
 @dataclass(slots=True, eq=False)
 class LastAppliedBatch(HubRow):
-    """The last batch of operations from a node or another hub, with the response for a repetition."""
+    """The number of the last batch of operations that a hub has applied for one node or other hub.
+
+    The response is kept too, and is sent again if the sender repeats the batch.
+    """
 
     member: int
     batch: int = 0
@@ -223,7 +238,11 @@ class LastAppliedBatch(HubRow):
 
 @dataclass(slots=True, eq=False)
 class HubTransaction(HubRow):
-    """A transaction's messages until it ends, and then its outcome until its node fetches that."""
+    """One transaction at an MQTT hub.
+
+    It holds the transaction's messages until the commit or the abort. After a commit, it holds the
+    outcome until the publisher's node has fetched it.
+    """
 
     user: str
     refusal: bytes = b""
@@ -235,7 +254,7 @@ class HubTransaction(HubRow):
 
 @dataclass(slots=True, eq=False)
 class SpreadMarker(HubRow):
-    """A row whose presence says that sessions are spread over several hubs."""
+    """A stored flag that says that new MQTT sessions are spread over several hubs."""
 
     hub: int
 
@@ -270,7 +289,7 @@ _REFERENCE_FIELDS: Final = ("session", "mailbox", "message")
 
 
 class HubRows:
-    """A hub's rows by their numbers, with the changes that are not committed yet."""
+    """All objects that one MQTT hub stores, by row number, and which of them have yet to be committed."""
 
     def __init__(
         self, stored: CatalogState, number_min: int = 0, now_ms: int = 0, hub: int = 0
@@ -290,11 +309,15 @@ class HubRows:
 
     @property
     def position(self) -> int:
-        """A number that rises with each new row and with each round that changes a row."""
+        """The hub's logical clock, which rises with each new row and each commit that changes a row."""
         return self._last_number
 
     def allocate_number(self) -> int:
-        """Return a number that is higher than all before it. The round must change a row."""
+        """Return a unique number that is higher than all earlier row numbers of this hub.
+
+        The caller must also change a row before the next commit, so that the number is never issued
+        again.
+        """
         self._last_number += 1
         return self._last_number
 
@@ -305,7 +328,10 @@ class HubRows:
             self.save(SpreadMarker(self.hub))
 
     def save(self, row: HubRow) -> None:
-        """Mark a new or changed row for storing. Its state at the end of the round is stored."""
+        """Mark a new or changed row to be written by the hub's next commit.
+
+        Any further changes to the row before that commit are written too.
+        """
         if row.number not in self.by_number:
             if isinstance(row, MailboxCopy | HubRetainedMessage | PendingForward):
                 if not row.message.reference_count:
@@ -319,7 +345,10 @@ class HubRows:
         self.edit_count += 1
 
     def save_with_number(self, row: HubMessage | MailboxCopy | MailboxChunk) -> None:
-        """Save a row under its existing number, which no other row may have now."""
+        """Save a row that already has a number, such as a delivery that was read back from disk.
+
+        No other row may have that number now.
+        """
         if isinstance(row, MailboxCopy):
             if not row.message.reference_count:
                 self.save_with_number(row.message)
@@ -328,7 +357,7 @@ class HubRows:
         self.save(row)
 
     def delete(self, row: HubRow) -> None:
-        """Delete a row, and its message too if no other row refers to that."""
+        """Delete a row. If it was the last row that referred to a message, delete that message too."""
         self.set_timer(row, 0)
         del self.by_number[row.number]
         self._changed[row.number] = None
@@ -354,7 +383,10 @@ class HubRows:
         return row
 
     def take_change(self) -> HubWork[catalog_pb2.Change]:
-        """Return the changes since the last call. The version rises only if there were any."""
+        """Return the rows that were saved or deleted since the last call, as one `Change` to commit.
+
+        The version of the rows rises only if one has changed.
+        """
         change = catalog_pb2.Change()
         changed = self._changed
         self._changed = {}

@@ -155,9 +155,10 @@ class HubRunner:
         return self._permission_cache.setdefault(key, True)
 
     def check_disk(self, hub: int) -> None:
-        """Raise HUB_FULL if committing a message would need the reserve of a full disk.
+        """Raise HUB_FULL if this node's disk is full, or too many disks of the hub's other replicas are.
 
-        A hub's log may use that reserve, so the write itself would not be refused.
+        The write itself would not be refused, because a hub's log may use the space that a full disk
+        keeps in reserve.
         """
         if (
             node := self._mirror.caller.node
@@ -168,7 +169,10 @@ class HubRunner:
             raise StreamlogError(Reason.HUB_FULL, why, retry_after_ms=1_000)
 
     def _blocking_full_node(self, hub: int) -> int:
-        """Return a replica's node whose disk is full, or 0 if a majority of the replicas has space."""
+        """Return the id of a node whose full disk keeps a majority of the hub's replicas from writing.
+
+        Return 0 if a majority has free space.
+        """
         mirror = self._mirror
         at = self.directory.known_partition_of(hub) if mirror.full_nodes else None
         if not (partition := at and self._view.partition(*at)):

@@ -13,7 +13,7 @@ from streamlog.messaging.v1 import hub_pb2 as pb
 
 NOTIFICATIONS_MAX: Final = 200_000
 WAITING_BYTES_MAX: Final = 64 << 20
-"""QoS 0 messages are dropped while this many bytes, or NOTICES_MAX notifications, wait for a node.
+"""QoS 0 messages are dropped while this many bytes, or NOTIFICATIONS_MAX notifications, wait for a node.
 
 The mailboxes limit the messages with QoS 1 and 2.
 """
@@ -24,7 +24,11 @@ HUB_MEMBER_IDS: Final = range(1, 1_000)
 
 
 class NodeSendQueue:
-    """The notifications that wait for one node's process or for another hub, and its sessions here."""
+    """The notifications, such as deliveries, that a hub has yet to send to one node or another hub.
+
+    It also has the sessions whose clients are connected to that node, and the last batch of operations
+    from there.
+    """
 
     def __init__(self, sender: LastAppliedBatch) -> None:
         self.last_batch = sender
@@ -43,14 +47,17 @@ class NodeSendQueue:
         return len(self._notifications) < NOTIFICATIONS_MAX and self._size_bytes < WAITING_BYTES_MAX
 
     def add(self, message: HubMessage | None, **fields: Any) -> None:
-        """Queue a notification with these fields. A message for many connections is counted once."""
+        """Queue a notification for the node. `fields` are those of the protobuf message `Notice`.
+
+        A message that goes to many connections in a row counts only once against the size limit.
+        """
         is_counted = self._notifications and self._notifications[-1][0] is message
         size_bytes = 0 if message is None or is_counted else len(message.record)
         self._notifications.append((message, size_bytes, fields))
         self._size_bytes += size_bytes
 
     def mark_committed(self) -> None:
-        """Allow all notifications so far to be sent."""
+        """Allow the queued notifications to be sent, because the changes behind them are committed."""
         self.committed_count = len(self._notifications)
 
     def drop_unacknowledged(self) -> None:
@@ -79,7 +86,10 @@ class NodeSendQueue:
 
 
 class NodeSendQueues(dict[int, NodeSendQueue]):
-    """A hub's send queues, by member id. A missing one is created on access."""
+    """A hub's queue of outgoing notifications for each node, by the member id of the node's process.
+
+    A missing queue is created on access.
+    """
 
     def __init__(self) -> None:
         self.former_batches: dict[int, LastAppliedBatch] = {}

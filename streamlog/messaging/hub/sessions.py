@@ -55,7 +55,7 @@ NEVER_EXPIRES: Final = 0xFFFF_FFFF
 
 
 class HubState:
-    """The whole in-memory state of one hub: sessions, subscriptions, mailboxes and forwards."""
+    """The in-memory state of one MQTT hub: its sessions, subscriptions and undelivered messages."""
 
     def __init__(self, rows: HubRows, node: HubServices) -> None:
         self.rows = rows
@@ -81,7 +81,10 @@ class HubState:
             self.register_row(each)
 
     def register_row(self, row: HubRow) -> None:
-        """Add a saved row to the in-memory indexes. The rows that it refers to must come first."""
+        """Add a stored object, such as a session or a subscription, to the hub's in-memory indexes.
+
+        The objects that it refers to must have been added before.
+        """
         match row:
             case MailboxCopy() | MailboxChunk():
                 self.mailboxes.register_row(row)
@@ -109,7 +112,7 @@ class HubState:
 
     @property
     def session_count(self) -> int:
-        """The number of sessions, not counting guests."""
+        """The number of MQTT sessions, without the guest sessions that only hold shared subscriptions."""
         return sum(map(len, self.by_vhost.values())) - len(self.guests)
 
     def find_session(self, name: SessionRow) -> HubSession | None:
@@ -122,7 +125,10 @@ class HubState:
     def connect(
         self, send_queue: NodeSendQueue, connection: int, request: pb.Connect
     ) -> HubWork[dict[str, Any]]:
-        """Give a connection its session, and return the fields of the Result. Raises StreamlogError."""
+        """Create, resume or take over the MQTT session that a new connection asks for.
+
+        Return the fields of the `pb.Result` for the connection's node. Raises StreamlogError.
+        """
         requested = request.session
         rows = self.rows
         session = self.find_session(request.session)
@@ -202,7 +208,7 @@ class HubState:
         self.rows.save(session)
 
     def resend_in_flight(self, send_queue: NodeSendQueue) -> HubWork[None]:
-        """Repeat the deliveries in flight, because their node may have missed some."""
+        """Resend the unacknowledged deliveries of all sessions on a node that may have missed some."""
         send_queue.drop_unacknowledged()
         for session in send_queue.sessions.values():
             self.mailboxes.requeue_in_flight(session)
@@ -212,7 +218,11 @@ class HubState:
     # Disconnection, expiry and deletion.
 
     def disconnect(self, session: HubSession, why: StreamlogError | None) -> HubWork[None]:
-        """End a session's connection, if any. Publish its will and expire it if those are due."""
+        """Detach a session from its connection, if it has one.
+
+        Publish the will if its delay has passed, and delete the session if its expiry interval has
+        passed. Otherwise set a timer for those.
+        """
         self._detach_connection(session, why)
         away_ms = max(0, self.rows.now_ms - session.left_at_ms)
         if away_ms >= 1_000 * session.expiry_s:
@@ -296,7 +306,10 @@ class HubState:
         yield
 
     def remove_node(self, member: int, is_full: Callable[[], bool]) -> HubWork[None]:
-        """Disconnect the sessions of a node that has left the catalog, until the round is full."""
+        """Disconnect the sessions of a node that has left the catalog.
+
+        Stop early if `is_full` says that the hub's next commit is large enough. A later call continues.
+        """
         lost = leader_unavailable_error("this node was cut off from the cluster")
         for session in list(self.send_queues[member].sessions.values()):
             if is_full():

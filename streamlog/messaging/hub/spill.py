@@ -47,7 +47,10 @@ _LOG = logging.getLogger(__name__)
 
 
 class MailboxLog:
-    """One hub's partition of `__mailboxes`. No method retries, and all raise StreamlogError."""
+    """Writes and reads the partition of `__mailboxes` in which one hub keeps MQTT backlogs on disk.
+
+    No method retries, and all raise StreamlogError.
+    """
 
     def __init__(
         self,
@@ -134,7 +137,7 @@ class MailboxLog:
 
 
 class RoundRunner(Protocol):
-    """The part of `Hub` that `MailboxSpiller` needs: its state, and a way to run work in a round."""
+    """The part of `Hub` that `MailboxSpiller` needs: its state, and a way to commit changes to it."""
 
     state: HubState
     changes: ChangeSignal
@@ -169,7 +172,7 @@ class MailboxSpiller:
             )
 
     def _growth_ratio(self) -> float:
-        """Return how much the mailboxes' memory has grown, where 1 is enough to write to disk."""
+        """Return the growth of the backlogs' memory use, as a ratio. At 1, a write to disk is due."""
         memory = self._mailboxes.memory
         self._lowest_used_bytes = floor = min(self._lowest_used_bytes, memory.used)
         step_bytes = min(
@@ -221,9 +224,10 @@ class MailboxSpiller:
                 await self._log.back_off(error)
 
     async def _trim_loop(self) -> None:
-        """Keep trimming the log.
+        """Keep deleting the records of `__mailboxes` that no waiting delivery needs.
 
-        Records from the last TIDY_S are kept, as chunks may yet refer to them.
+        Records from the last TRIM_INTERVAL_S are kept, because the chunks that refer to them may not be
+        committed yet.
         """
         end = 0
         writes = 0
@@ -271,7 +275,10 @@ class MailboxSpiller:
     async def _rewrite_chunks(
         self, chunks: list[MailboxChunk], moved: dict[int, int], end: int
     ) -> None:
-        """Write the messages of chunks again at the log's end. `moved` maps old offsets to new ones."""
+        """Copy the messages of old chunks to the end of `__mailboxes`, so that its start can be trimmed.
+
+        `moved` maps the old offsets of the messages that were already copied to their new ones.
+        """
         if len(moved) > MOVED_OFFSETS_MAX:
             moved.clear()
         indexes = [decode_index(each.index) for each in chunks]

@@ -46,7 +46,11 @@ _TIME_MS_MAX: Final = 1 << 62
 
 
 class MailboxLimits(NamedTuple):
-    """The current settings for mailboxes: their size, whether full ones refuse, and use of the disk."""
+    """The current settings for the backlogs of MQTT subscribers.
+
+    They give the size limit of one backlog, whether a full backlog refuses messages instead of dropping
+    them, and whether backlogs may be moved to disk.
+    """
 
     size_bytes: int
     refuses: bool
@@ -75,7 +79,7 @@ class HubServices(mailboxes.MailboxServices, Protocol):
 
 
 class HubSubscriptions:
-    """A hub's subscriptions, with the mailboxes and the retained messages that serve them."""
+    """Keeps the subscriptions of one MQTT hub, and gives each published message to those that match."""
 
     def __init__(self, rows: HubRows, send_queues: NodeSendQueues, node: HubServices) -> None:
         self._rows = rows
@@ -110,9 +114,10 @@ class HubSubscriptions:
     def add(
         self, new: HubSubscription, retain_handling: int, page: RetainedPage | None
     ) -> HubWork[bool]:
-        """Add a subscription, or replace its options. Raises StreamlogError before any change.
+        """Add a subscription or replace its options, and send it the matching retained messages.
 
-        Return False if the caller must first fetch a page of retained messages, or another page.
+        Return False if the caller must first fetch a page of retained messages from the central hub,
+        and call again with that `page`. Any StreamlogError is raised before anything has changed.
         """
         session = new.session
         if not (known := session.subscriptions.get((new.pattern, new.group))):
@@ -223,10 +228,11 @@ class HubSubscriptions:
         is_repeated: bool = False,
         position: int = 0,
     ) -> HubWork[int]:
-        """Give a serialized record to its subscribers, and return its QoS. Raises HUB_FULL.
+        """Deliver a serialized message to this hub's matching subscribers, and return its QoS.
 
-        A repeated message is not sent with QoS 0, because that must never arrive twice. `if_full`
-        applies where the operator has chosen that full mailboxes refuse messages.
+        With `is_repeated`, deliveries with QoS 0 are left out, because they must never arrive twice.
+        `if_full` says what happens at a full backlog, if the operator has chosen that those refuse
+        messages. Raises HUB_FULL.
         """
         (envelope, body), message = (
             decode_message(data),
@@ -276,7 +282,7 @@ class HubSubscriptions:
     def _make_copies(
         self, vhost: str, user: str, envelope: Envelope, message: HubMessage
     ) -> HubWork[list[MailboxCopy]]:
-        """Return a new copy of a message for each of its subscribers."""
+        """Return a new delivery of a message for each session or shared subscription that matches it."""
         key = envelope.routing_key
         properties = envelope.properties
         qos = int(properties.get("qos", 1))
@@ -313,7 +319,7 @@ class HubSubscriptions:
         ]
 
     def matching_routes(self, vhost: str, key: str) -> list[CatalogBinding]:
-        """Return the routes of all hubs that match a routing key."""
+        """Return the catalog bindings that lead a routing key to the subscribers of any hub."""
         matcher = self._services.topology.matchers.get((vhost, TOPIC_EXCHANGE))
         found = matcher.match(key, {}) if matcher else ()
         return [

@@ -1,5 +1,8 @@
 """Presents the core's queues as Redis's lists, which are pushed at one end and popped at the other.
 
-`lists` has the operations of a session, `pushes` stores elements, and `pop` takes them.
+- `lists` gives a session its operations on lists.
+- `queues` finds and creates the queue behind each list.
+- `pushes` stores elements, and `pop` takes them or waits for one.
+
 `streamlog.messaging.hosts.fences` deletes the lists that are no longer used.
 """

@@ -52,7 +52,10 @@ class RedisLists:
         self._pushes = ListPushes(self.queues, flow)
 
     async def push(self, name: str, end: ListEnd, elements: Sequence[bytes]) -> asyncio.Future[int]:
-        """Begin to store elements as one batch. The future has the new length after the commit."""
+        """Begin to push elements onto a list, as one batch.
+
+        Return a future that gives the list's new length once the elements are committed.
+        """
         await self._prepare_push(name, end, elements, is_in_use=False)
         return self._pushes.add(name, end, elements)
 
@@ -63,7 +66,10 @@ class RedisLists:
     async def push_in_transaction(
         self, bundle: CommitBundle, name: str, end: ListEnd, elements: Sequence[bytes]
     ) -> Callable[[], int]:
-        """Add a push to a commit. Return a function that gives the list's new length afterwards."""
+        """Add a push onto a list to the Redis transaction that `bundle` collects.
+
+        Return a function that gives the list's new length, to be called after the commit.
+        """
         queue = await self._prepare_push(name, end, elements, is_in_use=bundle.has_queue(name))
         records = list(map(Envelope("", name).serialize_record, elements))
         bundle.charge(sum(map(len, records)), len(records))
@@ -93,7 +99,7 @@ class RedisLists:
         return queue
 
     async def _change_push_end(self, queue: CatalogQueue, end: ListEnd) -> None:
-        """Change the end at which a list is pushed, unless that would reorder its elements."""
+        """Switch a list between LPUSH and RPUSH. Raise an error if that would reorder its elements."""
         await self._pushes.wait_until_stored(queue.name)
         if queue.push_end and await self.queues.length(queue.name):
             raise wrong_end_error(queue)
@@ -102,11 +108,14 @@ class RedisLists:
         self._session.guard.record_change("Declare", new)
 
     def begin_pop(self, end: ListEnd) -> ListPop:
-        """Begin a pop, for use in a `with` block. Acknowledge it afterwards if it has elements."""
+        """Return a `ListPop` for taking elements from one end of a list, for use in a `with` block.
+
+        If the pop gets elements, call its `acknowledge` once they are sent to the client.
+        """
         return ListPop(self.queues, self._open_channel, end)
 
     async def exists(self, key: bytes) -> bool:
-        """Return whether a key is a list with elements, whatever the user may do with it."""
+        """Return whether a key names a list that has elements. No permission is checked."""
         await self._session.core.current_topology()
         return await self.queues.length(to_text(key)) > 0
 

@@ -25,7 +25,10 @@ from streamlog.v1.record_pb2 import Record
 
 
 class _PopListener:
-    """Listens to a pop's channel. It does not refer to the pop, which avoids a reference cycle."""
+    """Collects the first delivery or error of a blocking Redis pop.
+
+    It has no reference to its `ListPop`, which avoids a reference cycle.
+    """
 
     def __init__(self) -> None:
         self.first_delivery: tuple[str, int, bytes] | None = None
@@ -78,7 +81,7 @@ class ListPop:
         return self
 
     def __exit__(self, error_type: type[BaseException] | None, *_: object) -> None:
-        """Stop waiting and return all deliveries, unless the pop has succeeded."""
+        """Unless the pop has succeeded, stop waiting and put received elements back in their lists."""
         if error_type or not self.elements:
             self._release_others()
             self._channel.close()
@@ -96,7 +99,7 @@ class ListPop:
             raise wrong_end_error(queue)
 
     def _release_others(self, kept: int = 0) -> None:
-        """End the consumers, and return all deliveries but the one with this number."""
+        """Stop consuming the lists, and put back all received elements except delivery number `kept`."""
         for consumer in list(self._channel.consumers):
             self._channel.remove_consumer(consumer)
         self._channel.settle([each for each in self._channel.unsettled if each != kept], "unseen")
@@ -115,7 +118,7 @@ class ListPop:
                 raise
 
     async def wait(self, names: Sequence[str]) -> None:
-        """Wait for one element, after `take` has found none."""
+        """Block until one of these lists has an element, and take it. Call `take` first."""
         inbox = self._listener
         while not (inbox.first_delivery or inbox.error):
             inbox.changed = asyncio.get_running_loop().create_future()

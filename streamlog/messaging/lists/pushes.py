@@ -30,7 +30,7 @@ class _Push(NamedTuple):
 
 
 class ListPushes:
-    """One session's pushes that are not stored yet. They are stored even if the session ends."""
+    """Stores one connection's pushes onto Redis lists, in order, even if the connection closes."""
 
     def __init__(self, queues: ListQueues, flow: FlowControl) -> None:
         self._queues = queues
@@ -98,7 +98,10 @@ class ListPushes:
 
 
 def _complete_pushes(pushes: list[_Push], length: int, stored: int, refusals: Refusals) -> None:
-    """Complete each push of a batch, given the list's length after its first `stored` records."""
+    """Resolve the future of each push in a batch, with the list's length after that push or an error.
+
+    The queue stored the first `stored` records of the batch, and then had the length `length`.
+    """
     before = max(0, length - stored)
     sent = 0
     for push in pushes:

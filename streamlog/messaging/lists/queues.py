@@ -20,12 +20,12 @@ ListEnd = Literal["left", "right"]
 
 
 def list_error(why: str) -> StreamlogError:
-    """Return the error for a use that lists do not support."""
+    """Return an INVALID_REQUEST error for an operation that Redis lists do not support."""
     return StreamlogError(Reason.INVALID_REQUEST, why)
 
 
 def wrong_end_error(queue: CatalogQueue) -> StreamlogError:
-    """Return the error for a push or a pop at the wrong end."""
+    """Return the error for a push or a pop at the end of a list that would break its FIFO order."""
     push, pop = "LR" if queue.push_end == "left" else "RL"
     return list_error(
         f"lists are first in, first out here; until {queue.name!r} is empty, add to it only with"
@@ -42,12 +42,15 @@ class ListQueues:
         self.guard = session.guard
 
     def check(self, name: str, verb: str) -> None:
-        """Validate a list's name, and check the permission for a verb on it."""
+        """Validate a list's name, and check that the user may do `verb`, such as "send to", with it."""
         check_name("key", name)
         self.guard.check(verb, QUEUE, name)
 
     async def authorize(self, names: Sequence[str], verb: str) -> None:
-        """Check names, permissions and the quota, and wait for a current catalog."""
+        """Prepare a command on these lists: wait for the user's quota, and check names and permissions.
+
+        Then wait until this node's copy of the catalog is up to date.
+        """
         await self.guard.wait_for_quota(QuotaKind.CALL, 1)
         for name in names:
             self.check(name, verb)
@@ -71,7 +74,10 @@ class ListQueues:
         return queue
 
     async def call_host(self, name: str, **action: Any) -> CarryResponse:
-        """Send a request to a list's host. The response is empty if the list has no queue."""
+        """Send a request to the node that hosts a list's queue, and return the response.
+
+        The response is empty if the list has no queue.
+        """
         if queue := self.get(name):
             if queue.session:
                 raise queue_locked_error(queue)

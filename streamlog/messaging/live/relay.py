@@ -82,7 +82,10 @@ class LiveRelay:
         """The nodes that have failed to answer a batch. They are skipped until they are alive again."""
 
     def check_contact(self) -> None:
-        """Close the subscribers if the node stays cut off, because another node may serve them."""
+        """Disconnect this node's Redis and NATS subscribers if the node stays cut off from the cluster.
+
+        They can then reconnect to another node. This is called periodically.
+        """
         self._failed_checks = 0 if self._mirror.is_current else self._failed_checks + 1
         for each in list(self.subscribers) if self._failed_checks >= CUT_OFF_CHECKS else ():
             each.end(leader_unavailable_error("this node cannot reach a majority of the cluster"))
@@ -129,9 +132,10 @@ class LiveRelay:
         return lost + await self._send_copies(records, copies)
 
     def _has_only_publisher(self, entry: LiveRoute, record: bytes) -> bool:
-        """Return whether a route has only the publisher, which does not want its own messages.
+        """Return whether all subscribers of a route are the message's publisher, with NATS's no-echo.
 
-        Such a route would pass its whole share to one other route, which would get too much.
+        Such a route is left out when a queue group's member is chosen. It would otherwise pass its
+        whole share to one other route, which would get too many messages.
         """
         if (route := self.routes.by_number.get(entry.number)) is None:
             return False
@@ -179,7 +183,7 @@ class LiveRelay:
     # At the subscribers' node.
 
     def handle_batch(self, request: pb.CarryRequest, respond: Respond) -> None:
-        """Deliver a batch, and then answer it."""
+        """Deliver a batch of messages to this node's subscribers, and then answer the sending node."""
         self._tasks.start(self._deliver(request, respond), "deliver live messages")
 
     async def _deliver(self, request: pb.CarryRequest, respond: Respond) -> None:
@@ -230,9 +234,10 @@ class LiveWriter(BatchWriter[bytes]):
 
 
 def _rotate_by_weight(routes: list[LiveRoute], point: float) -> list[LiveRoute]:
-    """Rotate a group's routes, so that the one that `point` selects comes last.
+    """Choose one of a queue group's routes, and return the list rotated so that it comes last.
 
-    `point` is between 0 and 1, and each route has a share in proportion to its subscribers.
+    `point` is a number between 0 and 1 that makes the choice. Each route has a share of that range in
+    proportion to its number of subscribers.
     """
     ends = list(accumulate(each.subscribers for each in routes))
     after = bisect_right(ends, point * ends[-1]) + 1

@@ -34,7 +34,7 @@ COMMANDS_AT_ONCE: Final = 200
 
 
 class LiveRecipient(Protocol):
-    """The interface by which the relay delivers to one connection's live subscriptions."""
+    """The interface by which `LiveRelay` delivers to one connection's Redis or NATS subscriptions."""
 
     user: str
     not_from: str
@@ -47,7 +47,10 @@ class LiveRecipient(Protocol):
 
 @dataclass(slots=True, eq=False)
 class LocalRoute:
-    """One of this node's live routes, with its subscriptions in round-robin order."""
+    """The identical Redis or NATS subscriptions on this node, in round-robin order.
+
+    They share one entry in the catalog.
+    """
 
     entry: LiveRoute
     subscriptions: OrderedDict[LiveSubscription, None] = field(default_factory=OrderedDict)
@@ -67,7 +70,10 @@ class LiveSubscription:
 
 
 class LocalRoutes:
-    """The live routes of one node, which it keeps announced in the catalog."""
+    """Keeps this node's Redis and NATS subscriptions, and lists them in the catalog for other nodes.
+
+    Identical subscriptions share one catalog entry, which is called a route.
+    """
 
     def __init__(self, mirror: CatalogMirror, random: Random, tasks: TaskOwner) -> None:
         self._mirror = mirror
@@ -107,7 +113,7 @@ class LocalRoutes:
         return subscription
 
     def remove(self, subscription: LiveSubscription) -> None:
-        """Remove a subscription that exists."""
+        """Remove a subscription, which must exist, and schedule the update of the catalog."""
         del subscription.route.subscriptions[subscription]
         self.subscription_shares.release(subscription.recipient.user)
         self._announce_soon(subscription.route)
@@ -129,7 +135,7 @@ class LocalRoutes:
             self.progress.notify()
 
     async def _announce(self, route: LocalRoute) -> None:
-        """Declare a route in the catalog with its number of subscribers, or delete it if it has none."""
+        """Write a route's number of subscribers to the catalog, or delete its entry if it has none."""
         entry = route.entry._replace(subscribers=len(route.subscriptions))
         action = ACTION_DECLARE if entry.subscribers else ACTION_DELETE
         with suppress(StreamlogError):  # The virtual host was deleted, which ends its sessions.
@@ -142,7 +148,7 @@ class LocalRoutes:
             self._route_shares.release(entry.owner, _weight(entry))
 
     def _on_catalog_change(self, old: CatalogEntry | None, new: CatalogEntry | None) -> None:
-        """Declare a route again that the catalog has dropped while this node was silent."""
+        """Restore a route's catalog entry that was deleted while this node was unreachable."""
         route = self.by_number.get(old.number) if isinstance(old, LiveRoute) else None
         if new is None and route and route.subscriptions:
             self._announce_soon(route)

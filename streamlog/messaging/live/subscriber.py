@@ -29,10 +29,11 @@ WAITING_BYTES_MAX: Final = 32 << 20
 
 
 class LiveSubscriber:
-    """One connection's Redis or NATS subscriptions. It calls `ready` when `take` may return a message.
+    """One connection's Redis or NATS subscriptions, and the messages that wait for the connection.
 
-    Its session ends with QUEUE_FULL if it falls too far behind, and with PERMISSION_DENIED when a
-    message arrives that its user may no longer read.
+    The callback `ready` is called when `take` may return a message. The connection's session ends with
+    QUEUE_FULL if the client falls too far behind, and with PERMISSION_DENIED when a message arrives
+    that the user may no longer read.
     """
 
     def __init__(
@@ -78,9 +79,9 @@ class LiveSubscriber:
         return new
 
     def unsubscribe(self, subscription: LiveSubscription, after: int = 0) -> None:
-        """End a subscription once it has had `after` messages in total.
+        """End a subscription now, or once it has received `after` messages in total.
 
-        Waiting ones can still be taken.
+        Messages that are already waiting can still be taken.
         """
         subscription.messages_max = after
         if subscription.received >= after and subscription in self.subscriptions:
@@ -94,13 +95,19 @@ class LiveSubscriber:
         return self._routes.announced_edits >= self._last_edit
 
     async def wait_until_announced(self) -> None:
-        """Wait until every node knows of the changes so far, and the user is within its quota."""
+        """Wait until every node knows which subscriptions this connection has added or removed.
+
+        Also wait until the user is within its quota of calls.
+        """
         edit = self._last_edit
         await self._guard.wait_for_quota(QuotaKind.CALL)
         await self._routes.progress.wait_until(lambda: self._routes.announced_edits >= edit)
 
     async def wait_until_routable(self, key: str) -> None:
-        """Wait until a message with this key would find the new subscriptions on this node."""
+        """Wait until the catalog has this node's new subscriptions that match a routing key.
+
+        A message with that key would miss them otherwise.
+        """
         new = self._routes.unannounced
         edit = self._routes.edit_count
         if new.routes and any(each.vhost == self._vhost for each in new.match(key)):
@@ -165,7 +172,7 @@ class LiveSubscriber:
         return delivery
 
     def count_received(self, subscription: LiveSubscription) -> None:
-        """Count a message, and end the subscription if that was its last."""
+        """Count a message for a subscription, and end the subscription if it has reached its maximum."""
         subscription.received += 1
         if subscription.received >= subscription.messages_max:
             self.unsubscribe(subscription)
@@ -173,7 +180,10 @@ class LiveSubscriber:
     # The core calls the remaining methods.
 
     def offer(self, subscription: LiveSubscription, message: DecodedMessage) -> bool:
-        """Queue a message for the connection if it wants it, and return whether it was queued."""
+        """Queue a subscription's message for the connection, and return whether it was queued.
+
+        The connection's own messages are left out if it has asked for no echo.
+        """
         envelope = message.envelope
         is_own = self.not_from and envelope.properties.get("client_id") == self.not_from
         if is_own or subscription not in self.subscriptions:
@@ -195,7 +205,7 @@ class LiveSubscriber:
         return True
 
     def wake(self) -> None:
-        """Notify the adapter if messages wait, because it may be allowed to take them again."""
+        """Call `ready` if messages are waiting, because flow control may let them be taken again."""
         if self._inbox:
             self._on_ready()
 

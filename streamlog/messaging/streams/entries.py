@@ -32,7 +32,10 @@ _decode_pairs = json.JSONDecoder(object_pairs_hook=tuple).decode
 
 
 class EntryId(NamedTuple):
-    """The id of a Redis stream entry. An id that a client names may also lie between two entries."""
+    """The id of a Redis stream entry, `TIME-SEQUENCE`, whose sequence part is the record's offset.
+
+    An id that a client gives need not belong to an entry.
+    """
 
     time_ms: int
     offset: int
@@ -59,7 +62,7 @@ class StreamEntry(NamedTuple):
 
 
 def fields_to_record(fields: Sequence[bytes]) -> Record:
-    """Return the record that stores these names and values."""
+    """Return the record that stores a Redis stream entry, given its alternating names and values."""
     names = list(fields[::2])
     key = fields[2 * names.index(b"key") + 1] if b"key" in names else None
     if names in ([b"value"], [b"key", b"value"]):
@@ -75,7 +78,10 @@ def fields_to_record(fields: Sequence[bytes]) -> Record:
 
 
 def record_to_fields(record: Record) -> list[bytes]:
-    """Return the names and values of any record. There is at least one field."""
+    """Return the Redis stream fields of any record, as alternating names and values.
+
+    There is always at least one field.
+    """
     headers: list[bytes] = []
     for header in record.headers:
         if header.name == FIELDS_HEADER and (fields := _decode_fields(record.value, header.value)):
@@ -88,9 +94,10 @@ def record_to_fields(record: Record) -> list[bytes]:
 
 
 def _decode_fields(value: bytes, form: bytes) -> list[bytes]:
-    """Decode the fields in a record's JSON value. Return none if the header or the value is invalid.
+    """Decode a stream entry's fields from a record's JSON value, or return [] if that is invalid.
 
-    Any producer can write that header.
+    `form` is the value of the header `streamlog.fields`. It cannot be trusted, because any producer can
+    write that header.
     """
     with suppress(ValueError, TypeError, RecursionError):
         pairs = _decode_pairs(value.decode())

@@ -42,10 +42,9 @@ class ClaimOptions(NamedTuple):
 
 
 class StreamGroupReader:
-    """Reads from consumer groups for one Redis command.
+    """Reads and claims stream entries from Redis consumer groups, for one command.
 
-    An entry has no fields if its record is deleted or not wanted.
-
+    An entry has no fields if its record is deleted, or if the command wants only ids. The callback
     `hold` reserves memory for the reply, and may raise StreamlogError.
     """
 
@@ -92,7 +91,10 @@ class StreamGroupReader:
     async def claim_from(
         self, group: StreamGroupHandle, first: EntryId, count: int, claim: ClaimOptions
     ) -> tuple[list[StreamEntry], EntryId]:
-        """Claim up to `count` entries. Return them, and the id at which to continue, or else 0-0."""
+        """Claim up to `count` idle pending entries from the id `first` on, as XAUTOCLAIM does.
+
+        Return the entries and the id at which to continue, which is 0-0 at the end.
+        """
         return await self._scan_pending(group, pb.GROUP_VERB_CLAIM, first, count, **claim._asdict())
 
     async def claim(
@@ -156,7 +158,10 @@ class StreamGroupReader:
         return await wait_for_first(self._core.tasks, _wait_for_group, groups)
 
     def return_entries(self) -> asyncio.Task[None] | None:
-        """Start to return the new entries to their groups, because the client will not get them."""
+        """Start a task that gives the newly read entries back to their consumer groups.
+
+        Call this when the client will not get the reply. Return the task, or None if nothing was read.
+        """
         return (
             self._core.tasks.start(self._return_entries(), "give entries back")
             if self._take_requests

@@ -1,7 +1,7 @@
 """Gives a session the consumer groups of streams, under its user's permissions and quotas.
 
 A group is the native queue `TOPIC.GROUP` (`streamlog.queues.stream_groups`), and has the ACLs of
-that queue. Every coroutine waits through a failover, and raises StreamlogError or NoGroup.
+that queue. Every coroutine waits through a failover, and raises StreamlogError or GroupNotFound.
 """
 
 from __future__ import annotations
@@ -61,7 +61,11 @@ class PendingEntry(NamedTuple):
 
 
 def group_queue_name(topic: str, group: bytes) -> str:
-    """Return the name of a group's queue. Unless it is cut off, its last dot ends the topic's name."""
+    """Return `TOPIC.GROUP`, the name of the native queue behind a Redis consumer group.
+
+    Dots and other special characters in the group's name are escaped, so the last dot ends the topic's
+    name. A name that is too long is cut off, and gets a hash instead.
+    """
     doubled = group.replace(b"_", b"__")
     escaped = re.sub(rb"[^\w-]", lambda found: b"_%02x" % found[0][0], doubled)
     if len(name := f"{topic}.{escaped.decode()}") <= _READABLE_CHARACTERS:
@@ -100,7 +104,7 @@ class StreamGroupHandle:
         self._queue = group_queue_name(streams.topic_name(key), name)
 
     def check_permission(self, verb: pb.GroupVerb) -> None:
-        """Raise PERMISSION_DENIED unless the user may make such a request."""
+        """Raise PERMISSION_DENIED unless the user may apply the operation `verb` to this group."""
         use = "look at" if verb in _READ_ONLY_VERBS else "take from"
         self._streams.check_permission(use, self.key)
         known_as = f"the consumer group {to_text(self._name)!r}"
@@ -109,7 +113,10 @@ class StreamGroupHandle:
         )
 
     async def create(self, after: EntryId | None, *, makes_stream: bool) -> bool:
-        """Create the group after an id, or else at the end. Return False if it exists."""
+        """Create the consumer group, and return False if it already exists.
+
+        The group delivers the entries after the id `after`, or only future entries if that is None.
+        """
         with suppress(
             GroupNotFound
         ):  # Workers ask at every start, and need not be allowed to create it.
@@ -128,7 +135,10 @@ class StreamGroupHandle:
         return bool(await self._call_and_audit(request))
 
     async def set_id(self, after: EntryId | None) -> None:
-        """Continue after an id, or else at the end. Pending entries stay pending."""
+        """Make the group deliver the entries after this id next, as XGROUP SETID does.
+
+        None stands for the end of the stream. Pending entries stay pending.
+        """
         await self._call_and_audit(
             self.new_request(pb.GROUP_VERB_SET_ID, first=after and id_to_proto(after))
         )
@@ -167,7 +177,10 @@ class StreamGroupHandle:
     async def acknowledge_in_transaction(
         self, bundle: CommitBundle, ids: list[EntryId]
     ) -> Callable[[], int]:
-        """Add acknowledgements to a commit. Return a function that later gives how many were pending."""
+        """Add an XACK of these entries to the Redis transaction that `bundle` collects.
+
+        Return a function that, after the commit, gives how many of the entries were pending.
+        """
         self.check_permission(pb.GROUP_VERB_ACKNOWLEDGE)
         if await self._streams.find(self.key, "look at") is None:
             raise GroupNotFound(self.key, self._name, has_stream=False)
@@ -205,7 +218,7 @@ class StreamGroupHandle:
             request.first.CopyFrom(page.next)
 
     def new_request(self, verb: pb.GroupVerb, **fields: Any) -> pb.GroupRequest:
-        """Return a request with a new call id."""
+        """Build a request to this group, with a random call id by which a retry is recognized."""
         _check_name("consumer", fields.get("holder") or b"")
         call_id = self._core.random.getrandbits(64)
         return pb.GroupRequest(verb=verb, queue=self._queue, call_id=call_id, **fields)
@@ -245,7 +258,10 @@ class StreamGroupHandle:
         return await stream.retrying(attempt, None if waits else OPERATION_TIMEOUT_S)
 
     async def _call_and_audit(self, request: pb.GroupRequest) -> int:
-        """Make a call that counts against the quota of changes, and audit it."""
+        """Send a request that changes the group, charge it to the user's quota, and audit it.
+
+        Return the `count` of the response.
+        """
         self.check_permission(request.verb)
         await self._guard.wait_for_quota(QuotaKind.CHANGE, 1)
         fields = {"queue": self._queue}
@@ -269,7 +285,11 @@ class StreamGroupHandle:
 
 
 async def _set_start_offset(stream: TopicStream, request: pb.GroupRequest) -> None:
-    """Set the request's offset to the one after its id. The default id is that of the last entry."""
+    """Fill in the offset from which a consumer group is to deliver, in a create or set-id request.
+
+    It is the offset that follows the request's id. A request without an id gets the id of the stream's
+    last entry.
+    """
     bounds = await stream.read_bounds()
     if request.HasField("first"):
         request.offset = await stream.first_offset_from_id(

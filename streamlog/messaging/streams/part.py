@@ -19,7 +19,10 @@ from streamlog.transactions.v1.transactions_pb2 import Writer
 
 
 class StreamCommitPart(CommitPart):
-    """The entries that one commit adds to one stream. Their callbacks run only if the commit succeeds."""
+    """The entries that one Redis transaction adds to one stream.
+
+    The entries' callbacks run only if the transaction commits.
+    """
 
     def __init__(self, core: MessagingCore, stream: TopicStream) -> None:
         self._core = core

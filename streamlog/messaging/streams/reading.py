@@ -43,9 +43,9 @@ class StreamCursor:
 
 
 class StreamReplyReader:
-    """Reads stream entries for one Redis command.
+    """Reads the stream entries for the reply to one Redis command.
 
-    `hold` reserves memory for the reply, and may raise StreamlogError.
+    The callback `hold` reserves memory for the reply, and may raise StreamlogError.
     """
 
     def __init__(

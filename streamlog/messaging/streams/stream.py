@@ -60,7 +60,7 @@ class StreamTrim(NamedTuple):
     """The most entries to remove, or 0 for no limit."""
 
     def may_remove(self, bounds: StreamBounds) -> bool:
-        """Return whether the bounds are wide enough for the trim to remove anything."""
+        """Return whether a stream with these offsets is long enough for this trim to remove entries."""
         surplus = bounds.end - bounds.start - (self.keep if isinstance(self.keep, int) else 0)
         return surplus >= (1 if self.is_exact or self.keep == 0 else APPROXIMATE_TRIM_MIN)
 
@@ -96,7 +96,7 @@ class TopicStream:
         return await retrying(unless_deleted, timeout_s)
 
     def current_by_name(self) -> TopicStream:
-        """Return the stream that now has this stream's name, which may have been recreated."""
+        """Look the stream up again by its name, in case its topic was deleted and recreated."""
         topic = self._topic_access.view.topic(self.topic.name)
         return TopicStream(topic, self._topic_access) if topic else self
 
@@ -106,7 +106,7 @@ class TopicStream:
         return await self.retrying(lambda: attempt(deepcopy(request)), None)
 
     async def read_bounds(self) -> StreamBounds:
-        """Return bounds that reflect every append and trim that was answered before the call."""
+        """Return the stream's first and end offsets, including every append and trim confirmed so far."""
         read = await self.retrying(partial(self._topic_access.bounds, self.partition))
         end = min(read.end, read.held_at) if read.HasField("held_at") else read.end
         has_gaps = read.has_holes or not self.topic.slot_bits
@@ -127,7 +127,10 @@ class TopicStream:
         return max(bounds.start, min(offset, bounds.end))
 
     async def _is_beside_entry(self, at: EntryId, bounds: StreamBounds) -> bool:
-        """Return whether an entry has this id or the one before it, which saves a search by time."""
+        """Return whether an entry has the id `at`, or the id just before it.
+
+        The id's offset can then be used as it is, without a search by time.
+        """
         near = StreamBounds(max(at.offset - 1, bounds.start), min(at.offset + 1, bounds.end))
         return await self.scan(near, lambda found, _: found.time_ms == at.time_ms) is not None
 
@@ -154,7 +157,7 @@ class TopicStream:
         *,
         backwards: bool = False,
     ) -> StreamEntry | None:
-        """Pass each record to `stops` until that returns true, and return the entry at which it did."""
+        """Return the first entry within the bounds for which `stops` returns true, or None."""
         (start, end, _), seen = bounds, 0
         while start < end:
             offset = end - 1 if backwards else start
@@ -215,7 +218,11 @@ class TopicStream:
         return count, oldest.id.offset if oldest else bounds.start
 
     def check_trim(self, trim: StreamTrim) -> None:
-        """Refuse a trim by time if the ids have none, because it would remove every entry."""
+        """Raise INVALID_REQUEST for a MINID that is a time, if this stream's ids contain no times.
+
+        That is the case in a topic with producers' timestamps, where such a trim would remove every
+        entry.
+        """
         if (
             isinstance(trim.keep, EntryId)
             and trim.keep.time_ms > FIXED_ID_TIME_MS

@@ -55,7 +55,7 @@ class RedisStreams:
         return stream_topic_name(self._vhost, key)
 
     def exists(self, key: bytes) -> bool:
-        """Return whether this node knows the key's topic, whatever the user may do with it."""
+        """Return whether this node's metadata has the topic of a stream. No permission is checked."""
         return self._core.view.topic(stream_topic_name(self._vhost, key)) is not None
 
     def check_visible(self, key: bytes) -> None:
@@ -63,7 +63,7 @@ class RedisStreams:
         self.check_permission("look at", key)
 
     def check_permission(self, verb: str, key: bytes) -> None:
-        """Raise PERMISSION_DENIED unless the user may do this with the key's topic."""
+        """Raise PERMISSION_DENIED unless the user may do `verb`, such as "send to", with a stream."""
         if self._guard.user:
             name = stream_topic_name(self._vhost, key)
             text = to_text(key[:TOPIC_NAME_CHARACTERS_MAX])
@@ -75,7 +75,7 @@ class RedisStreams:
         return self.exists(key)
 
     async def find(self, key: bytes, verb: str) -> TopicStream | None:
-        """Check the permission for a verb, and return the stream if it exists."""
+        """Check that the user may do `verb` with a stream, and return the stream, or None if missing."""
         topic = await self._find_topic(key, verb)
         return self._as_stream(topic) if topic else None
 
@@ -112,7 +112,11 @@ class RedisStreams:
         return self._as_stream(await cluster.wait_for_topic(name, NEW_TOPIC_TIMEOUT_MS))
 
     async def find_deletable(self, key: bytes) -> Topic | None:
-        """Return the topic that `delete` would delete, or raise the error that it would raise."""
+        """Check that a stream may be deleted, and return its topic, or None if it does not exist.
+
+        Raises StreamlogError if the user lacks the permission, or the topic was not created as a
+        stream.
+        """
         topic = await self._find_topic(key, "delete")
         if topic and self._core.view.purpose_of(topic) != STREAM_PURPOSE:
             why = f"topic {topic.name} was not created as a stream; use `streamlog topic delete`"
@@ -166,11 +170,12 @@ class RedisStreams:
         may_create: bool,
         bundle: CommitBundle | None = None,
     ) -> asyncio.Future[AddResult]:
-        """Check an entry and queue it. The future gets its id, or an error, after the commit.
+        """Validate the entry of an XADD and queue it. Return a future for its id, or for an error.
 
-        `stream` is the result of `find` with the verb "send to". If it is None, the stream is created.
-        `may_create` says whether that also happens if the stream is deleted before the commit.
-        With a `bundle`, the entry is only added to that, and the future is done if its commit succeeds.
+        `stream` is the result of `find` with the verb "send to". If that is None, the stream is
+        created. `may_create` says whether the stream is also created again if it is deleted before the
+        entry is stored. With a `bundle`, the entry only joins that transaction, and the future
+        completes if the transaction commits.
         """
         guard = self._guard
         flow = self._flow
@@ -218,7 +223,10 @@ class RedisStreams:
         return added
 
     def _audit_trimming(self, topic: Topic) -> None:
-        """Audit only a session's first XADD with a trim, because programs send the trim every time."""
+        """Write an XADD that trims a stream to the audit log, but only once for each stream and session.
+
+        Programs send the same trim option with every XADD.
+        """
         if topic.topic_id not in self._audited_topic_ids:
             if len(self._audited_topic_ids) >= AUDITED_TRIMS_MAX:
                 self._audited_topic_ids.clear()

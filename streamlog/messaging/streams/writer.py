@@ -38,9 +38,10 @@ class PendingAddition:
 
 
 class RedisStreamWriter(BatchWriter[PendingAddition]):
-    """The writer for one Redis stream.
+    """Appends the entries that this node's clients add to one Redis stream, in shared batches.
 
-    It must not share its epochs with a `TopicBatchWriter`, whose batches would fence its own.
+    It must not share its `ProducerEpochs` with a `TopicBatchWriter`, because that writer's newer epochs
+    would fence this writer's batches.
     """
 
     def __init__(
@@ -86,7 +87,7 @@ def timestamped_records(batch: Sequence[PendingAddition], clock: Clock) -> list[
 async def finish_additions(
     stream: TopicStream, batch: Sequence[PendingAddition], stored: AppendResponse
 ) -> list[AddResult]:
-    """Apply the trims of a committed batch, and return the id or the error for each of its entries."""
+    """Apply the MAXLEN and MINID trims of a stored batch, and return each entry's id or error."""
     time_ms, base = stream.id_of(stored.base_offset, stored.timestamp_ms)
     ids = [EntryId(time_ms, base + index) for index in range(len(batch))]
     try:
@@ -103,7 +104,11 @@ async def finish_additions(
 async def _recreate_stream(
     batch: list[PendingAddition], error: StreamlogError
 ) -> list[PendingAddition]:
-    """Create the stream again, at most once for each entry, and return the entries to repeat."""
+    """Recreate a stream that was deleted before a batch of XADDs was stored.
+
+    Return the entries to store again. An entry that may not create the stream, or has already done so
+    once, fails instead.
+    """
     repeated = []
     for addition in batch:
         create = addition.create
@@ -120,7 +125,10 @@ async def _recreate_stream(
 
 
 def _due_trims(batch: Sequence[PendingAddition], stored: AppendResponse) -> dict[StreamTrim, int]:
-    """Return the trims that may remove something, each with the end of the last entry that has it."""
+    """Return the MAXLEN and MINID trims of a stored batch that may remove entries.
+
+    Each trim comes with the offset after the last entry that asked for it.
+    """
     ends = {each.trim: end for end, each in enumerate(batch, stored.base_offset + 1) if each.trim}
     return {
         trim: end for trim, end in ends.items() if trim.may_remove(StreamBounds(stored.start, end))

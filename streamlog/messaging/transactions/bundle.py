@@ -42,7 +42,7 @@ from streamlog.transactions.v1.transactions_pb2 import Writer
 HUB_BYTES_MAX: Final = 32 << 20
 """The size limit of a commit's messages that go through the hubs.
 
-Each message counts once for each of its destinations, with ROW_BYTES of overhead.
+Each message counts once for each of its destinations, plus ROW_OVERHEAD_BYTES.
 """
 PART_OVERHEAD_BYTES: Final = 16 << 10
 """The memory that is charged for each part of a commit, in addition to its messages."""
@@ -66,21 +66,21 @@ class CommitBundle:
         self._message_count = 0
 
     def get_or_add_part(self, create: Callable[[], PartT], *key: object) -> PartT:
-        """Return the part with this key, which is created on first use."""
+        """Return the transaction's share for the destination `key`, and call `create` if it has none."""
         if key not in self._parts:
             self._parts[key], self._size_bytes = create(), self._size_bytes + PART_OVERHEAD_BYTES
         return cast(PartT, self._parts[key])
 
     def queue_part(self, queue: CatalogQueue) -> QueuePart:
-        """Return the part for a queue."""
+        """Return the object that collects the transaction's messages for a queue."""
         return self.get_or_add_part(partial(QueuePart, self._core, queue), QUEUE, queue.name)
 
     def has_queue(self, name: str) -> bool:
-        """Return whether the commit has messages for a stored queue."""
+        """Return whether the transaction already has messages for the stored queue of this name."""
         return (QUEUE, name) in self._parts
 
     def acknowledged_part(self, native_queue: str) -> AcknowledgementPart:
-        """Return the part for the acknowledgements of a native queue."""
+        """Return the object that collects the transaction's acknowledgements for a native queue."""
         return self.get_or_add_part(
             partial(AcknowledgementPart, self._core, native_queue), None, native_queue
         )
@@ -92,7 +92,10 @@ class CommitBundle:
         self._size_bytes += size_bytes + copies * MESSAGE_OVERHEAD_BYTES
 
     def add_message(self, publisher: ChannelPublisher, envelope: Envelope, body: bytes) -> bool:
-        """Route a message, which needs `FlowControl.may_publish`, and return whether it has a destination."""
+        """Route a message and add it to the transaction. Return whether it has a destination.
+
+        The caller must first have checked `FlowControl.may_publish`.
+        """
         record = publisher.prepare_envelope(envelope).serialize_record(body)
         bindings = publisher.route_checked(envelope)
         for each in bindings:
@@ -111,11 +114,10 @@ class CommitBundle:
         return self._unlogged_messages.setdefault(to, [])
 
     def add_acknowledgements(self, channel: MessagingChannel, numbers: Iterable[int]) -> bool:
-        """Add acknowledgements of deliveries, and return whether the commit covers all of them.
+        """Add the acknowledgements of deliveries, and return whether all are atomic with the commit.
 
-        The caller settles the deliveries after the commit.
-
-        A transient queue has no log, so its acknowledgements only follow the commit.
+        The caller still settles the deliveries on the channel after the commit. A transient queue has
+        no log, so its acknowledgements take effect only then.
         """
         is_covered = True
         for link, receipts in channel.receipts_of(numbers).items():
@@ -128,13 +130,11 @@ class CommitBundle:
         return is_covered
 
     async def commit(self, *, may_split: bool = False) -> None:
-        """Commit everything, and return once it has taken effect.
+        """Commit the transaction's messages and acknowledgements, and wait until they take effect.
 
-        A cancellation does not stop the commit.
-
-        After an error, nothing has taken effect, unless the error is `PartlyStored`. With
-        `may_split`, a commit that the hub cannot take is stored piece by piece instead of being
-        refused.
+        Cancelling the call does not stop the commit. After an error, nothing has taken effect, unless
+        the error is `PartlyStored`. With `may_split`, messages that are too large for one commit of a
+        hub are stored destination by destination, instead of being refused.
         """
         destinations = self._core.destinations
         failures = list[StreamlogError]()
@@ -163,9 +163,9 @@ class CommitBundle:
             raise failures.pop()
 
     def _add_hub_parts(self, *, may_split: bool) -> list[CatalogBinding]:
-        """Add hub parts for the messages in `_unlogged_messages`.
+        """Assign the messages for destinations without a log, such as MQTT subscribers, to the hubs.
 
-        Return the destinations to write directly instead.
+        Return the destinations that must be written directly instead, outside the transaction.
         """
         others = self._unlogged_messages
         if self._is_one_batch():
@@ -187,7 +187,7 @@ class CommitBundle:
         return []
 
     def _is_one_batch(self) -> bool:
-        """Return whether the whole commit is a single batch for one destination in `_unlogged_messages`."""
+        """Return whether the transaction is just one batch, for one destination that has no log."""
         if self._parts or len(self._unlogged_messages) != 1:
             return False
         ((to, records),) = self._unlogged_messages.items()
@@ -215,7 +215,10 @@ class CommitBundle:
 
 
 async def _store_parts(parts: Sequence[CommitPart], writer: Writer) -> bool:
-    """Store parts in a transaction, and return whether any has joined it. None starts after a failure."""
+    """Write each destination's share into a transaction, and return whether any was added to it.
+
+    The writes run concurrently. After a failure no further write starts, and the first error is raised.
+    """
     remaining = iter(parts)
     joined = list[bool]()
     failures = list[StreamlogError]()
@@ -234,7 +237,10 @@ async def _store_parts(parts: Sequence[CommitPart], writer: Writer) -> bool:
 
 
 def _hub_commit_message(others: dict[CatalogBinding, list[bytes]]) -> pb.Commit:
-    """Build the Commit for a hub. A message that has several destinations is included once."""
+    """Build the `pb.Commit` that gives a hub a transaction's messages and their destinations.
+
+    A message that has several destinations is included once.
+    """
     commit = pb.Commit()
     seen = dict[int, int]()
     for place, (to, records) in enumerate(others.items()):

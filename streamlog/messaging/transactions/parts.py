@@ -24,14 +24,14 @@ from streamlog.transactions.v1.transactions_pb2 import AcknowledgeRequest, Write
 
 
 class PartlyStored(StreamlogError):
-    """A destination has refused its messages, but the other parts of the commit have taken effect."""
+    """The error for a transaction that has committed, although one destination refused its messages."""
 
     def __init__(self, refusal: StreamlogError) -> None:
         super().__init__(refusal.reason, f"{refusal.message}; the rest of the transaction counts")
 
 
 class CommitPart(ABC):
-    """The share of a commit that concerns one destination."""
+    """The messages or acknowledgements that a client's transaction has for one destination."""
 
     may_refuse = False
     """Whether refusals are to be expected from the destination.
@@ -42,22 +42,31 @@ class CommitPart(ABC):
     @property
     @abstractmethod
     def is_atomic_alone(self) -> bool:
-        """Whether `store_without_transaction` stores either all of the part or nothing."""
+        """Whether `store_without_transaction` is all-or-nothing for these messages or acknowledgements.
+
+        If so, a commit with no other destination needs no transaction of the log.
+        """
 
     @abstractmethod
     async def store_without_transaction(self) -> None:
-        """Store the part without a transaction."""
+        """Write the messages or acknowledgements directly, without a transaction of the log."""
 
     @abstractmethod
     async def store_in_transaction(self, writer: Writer) -> bool:
-        """Add the part to a transaction. Return False if its destination no longer exists."""
+        """Write the messages or acknowledgements as part of the transaction of `writer`.
+
+        Return False if the destination no longer exists.
+        """
 
     async def after_commit(self) -> None:  # noqa: B027
-        """Do the work that follows the commit of the transaction."""
+        """Finish the destination's work once the transaction has committed. By default, do nothing."""
 
 
 class QueuePart(CommitPart):
-    """The messages for a queue. Only a stored queue can take part in a transaction."""
+    """The messages that a client's transaction publishes to one queue.
+
+    The queue must be stored in a topic, because a transient queue cannot take part in a transaction.
+    """
 
     def __init__(self, core: MessagingCore, queue: CatalogQueue) -> None:
         self._destinations = core.destinations
@@ -111,7 +120,7 @@ class QueuePart(CommitPart):
 
 
 class TopicPart(CommitPart):
-    """The messages for a topic that is bound to an exchange."""
+    """The messages that a client's transaction publishes to one topic, through an exchange's binding."""
 
     def __init__(self, core: MessagingCore, to: CatalogBinding, user: str) -> None:
         self._destinations = core.destinations
@@ -136,7 +145,7 @@ class TopicPart(CommitPart):
 
 
 class AcknowledgementPart(CommitPart):
-    """The acknowledgements for a native queue."""
+    """The acknowledgements that a client's transaction makes for one native queue."""
 
     def __init__(self, core: MessagingCore, queue: str) -> None:
         self._send = core.acknowledgements.send
@@ -145,7 +154,7 @@ class AcknowledgementPart(CommitPart):
         self._entries: set[tuple[int, int]] = set()
 
     def add_if_new(self, entry: tuple[int, int]) -> bool:
-        """Remember a stream entry, and return whether the commit had not named it before."""
+        """Record an acknowledged stream entry's id. Return False if the transaction has it already."""
         count = len(self._entries)
         self._entries.add(entry)
         return len(self._entries) > count
@@ -175,9 +184,10 @@ class AcknowledgementPart(CommitPart):
 
 
 class HubPart(CommitPart):
-    """The messages for destinations without a log of their own, which one hub keeps and forwards.
+    """The messages of a client's transaction that one hub stores, and forwards after the commit.
 
-    These are subscribers, transient queues, and the schedules of delayed messages.
+    They are for the destinations without a log of their own: subscribers, transient queues, and the
+    schedules of delayed messages.
     """
 
     is_atomic_alone = True

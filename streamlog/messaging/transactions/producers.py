@@ -41,7 +41,10 @@ class _Producer:
 
 
 class TransactionalProducerPool:
-    """Runs transactions under the ids `__messaging.NODE.NUMBER`."""
+    """A node's pool of transactional producers, which commit the transactions of its messaging clients.
+
+    Their transactional ids are `__messaging.NODE.NUMBER`.
+    """
 
     def __init__(self, node_id: int, transactions: InternalTransactions) -> None:
         self._transactions = transactions
@@ -54,9 +57,11 @@ class TransactionalProducerPool:
     async def run_transaction(
         self, write: Callable[[Writer], Awaitable[bool]], size_bytes: int
     ) -> None:
-        """Commit what a function writes, however long that takes. Raises its refusal after an abort.
+        """Run `write` in a transaction and commit it, retrying for as long as that takes.
 
-        The function returns whether anything has joined the transaction. It may be called again.
+        `write` returns whether it has added anything to the transaction, and is called again if the
+        transaction is interrupted. If it raises any other StreamlogError, the transaction is aborted,
+        and the error is raised.
         """
         timeout_ms = min(TIMEOUT_MS * (1 + size_bytes // BYTES_PER_TIMEOUT), TIMEOUT_MS_MAX)
         async with self._free_slots:

@@ -43,9 +43,10 @@ class Address(NamedTuple):
 
     @property
     def is_reply_queue(self) -> bool:
-        """Whether this is a queue with a generated name, whose requester may leave at any time.
+        """Whether this is a temporary or reply queue, which may vanish when its client leaves.
 
-        Messages for it are then dropped. An error would make a responder repeat the request forever.
+        Messages for such a queue are dropped once it is gone. An error would make a responder repeat
+        the request forever.
         """
         return not self.exchange and self.key.startswith(
             (TEMPORARY_PREFIX, GENERATED_PREFIX, DIRECT_REPLY_TO)

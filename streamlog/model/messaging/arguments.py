@@ -102,7 +102,10 @@ class QueueOptions(NamedTuple):
     retry_max_ms: int = DURATION_MS_MAX
 
     def retry_delay_ms(self, failures: int, *, has_failed: bool) -> int:
-        """Return how long a returned message waits. `failures` includes this delivery, if it failed."""
+        """Return how long a requeued message waits before its next delivery.
+
+        `failures` counts the message's failed deliveries, including this one if it has failed.
+        """
         if self.retry_type not in ("all", "failed" if has_failed else "returned"):
             return 0
         return min(self.retry_min_ms * max(1, failures), self.retry_max_ms, DURATION_MS_MAX)
@@ -181,7 +184,10 @@ def queue_options(arguments: str) -> QueueOptions:
 
 
 def check_new_queue(arguments: str, *, is_transient: bool) -> None:
-    """Validate a new queue's arguments against the rules that existing queues are exempt from."""
+    """Raise INVALID_REQUEST if a new queue's arguments are invalid or do not fit together.
+
+    These checks are not applied to existing queues.
+    """
     values = json.loads(arguments)
     options = queue_options(arguments)
     for name in ARGUMENT_VERSIONS:

@@ -47,7 +47,7 @@ def dead_letter_queue_name(queue: str) -> str:
 
 
 def is_dead_letter_queue(queue: str) -> bool:
-    """Return whether a queue holds the dead letters of an entity."""
+    """Return whether a queue holds the dead letters of a Service Bus queue or subscription."""
     return queue.endswith(DEAD_LETTER_SUFFIX)
 
 

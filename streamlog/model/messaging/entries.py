@@ -160,7 +160,10 @@ class CatalogBinding(NamedTuple):
 
 
 class CatalogMember(NamedTuple):
-    """A node's process that keeps a copy of the catalog. `member` is the random id of that process."""
+    """The catalog's entry for a running node, which keeps a copy of the catalog.
+
+    `member` is a random id that is new each time the node's process starts.
+    """
 
     member: int
     node: int = 0
@@ -197,7 +200,7 @@ class LiveRoute(NamedTuple):
 
 
 class EntryKind(NamedTuple):
-    """How the catalog stores one class of entries."""
+    """The stored name of one class of catalog entries, and how many of its fields form its key."""
 
     name: str
     key_field_count: int

@@ -82,7 +82,7 @@ _to_json = json.JSONEncoder(separators=(",", ":")).encode
 class Envelope:
     """A message's exchange, routing key, properties and headers, without its body.
 
-    Reuse one envelope for similar messages, and never change it.
+    Messages with the same metadata may share one envelope, so do not change an envelope that is in use.
     """
 
     exchange: str = ""
@@ -204,7 +204,7 @@ def _decode_headers(raw: dict[str, bytes | None]) -> Table:
 
 
 def expiration_ms(record: Record) -> int | None:
-    """Return how long the record's message may wait in a queue, or None if it does not say."""
+    """Return the time to live that a message's record asks for in a queue, or None if it has none."""
     if (headers := record.headers) and (first := headers[0]).name == _EXPIRATION:
         if first.value == ALREADY_EXPIRED.encode():
             return -60_000  # This is more than any allowance for the time that storing takes.

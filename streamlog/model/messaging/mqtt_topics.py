@@ -16,7 +16,7 @@ _TO_TOPIC: Final = str.maketrans("/.+*#\0", "./*___")
 
 
 def key_of_topic(topic: str) -> str:
-    """Return the routing key of a topic. Raises INVALID_REQUEST."""
+    """Convert an MQTT topic to its routing key of `amq.topic`. Raises INVALID_REQUEST."""
     check_name("MQTT topic", topic)
     if not topic or "+" in topic or "#" in topic or "\0" in topic:
         why = f"the MQTT topic {topic!a} must not be empty, or contain +, # or a null character"
@@ -25,7 +25,7 @@ def key_of_topic(topic: str) -> str:
 
 
 def pattern_of_filter(text: str) -> str:
-    """Return the binding key that matches the same messages as a filter. Raises INVALID_REQUEST."""
+    """Convert an MQTT topic filter to the equivalent AMQP binding key. Raises INVALID_REQUEST."""
     check_name("MQTT topic filter", text)
     levels = text.split("/")
     if levels[-1] == "#":
@@ -41,7 +41,7 @@ def pattern_of_filter(text: str) -> str:
 
 
 def topic_of_key(key: str) -> str:
-    """Return a valid topic for any routing key. Characters that MQTT forbids are replaced."""
+    """Convert any routing key to a valid MQTT topic. Characters that MQTT forbids are replaced."""
     return key.translate(_TO_TOPIC).encode(errors="replace").decode() or "_"
 
 

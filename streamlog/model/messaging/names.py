@@ -53,7 +53,11 @@ def check_name(what: str, name: str) -> None:
 
 
 def check_not_native(queue: str) -> None:
-    """Raise RESOURCE_RESERVED if the name stands for a native queue, which can only be consumed."""
+    """Raise RESOURCE_RESERVED if a queue name refers to a native queue.
+
+    The clients of broker protocols may consume a native queue, but may neither send to it nor manage
+    it.
+    """
     if queue.startswith(NATIVE_PREFIX):
         why = f"{queue!a} is a native queue, which you can only consume here"
         hint = f"send messages to its topic as {TOPIC_PREFIX}NAME, and manage it with `streamlog queue`"
@@ -85,7 +89,10 @@ def delay_queue_name(user: str) -> str:
 
 
 def user_queue_name(user: str, *parts: str) -> str:
-    """Return the name of a queue that is private to a user. One empty part gives their common prefix."""
+    """Return the name of a user's private queue, which is built from the user's name and `parts`.
+
+    With a single empty part, the result is the prefix of all that user's queue names.
+    """
     return USER_QUEUE_PREFIX + ".".join(
         _sanitize(each, "a-zA-Z0-9_-", 45) for each in (user, *parts)
     )

@@ -62,10 +62,11 @@ def required_permissions(definition: QueueDefinition) -> list[Permission]:
 
 
 def changes_owner(before: QueueDefinition, after: QueueDefinition) -> bool:
-    """Return whether a change of the definition makes its author the queue's owner.
+    """Return whether altering a queue's definition makes the user who does so the queue's owner.
 
-    It does if it changes what the queue reads, writes or keeps. Otherwise, an administrator who
-    only pauses a queue would lend it all of an administrator's permissions.
+    That is the case if the change affects what the queue reads, writes or retains. Other changes keep
+    the owner, because an administrator who only pauses a queue would otherwise lend it an
+    administrator's permissions.
     """
     return before.bindings != after.bindings or any(
         before.settings.get(key) != after.settings.get(key) for key in _OWNER_SETTINGS

@@ -79,14 +79,17 @@ class RowLease(NamedTuple):
 
 
 def allows_runs(config: QueueConfig) -> bool:
-    """Return whether a queue with these settings may store runs, as it needs no keys or priorities."""
+    """Return whether a queue with these settings may track consecutive messages as one range.
+
+    Such a range, or *run*, has no keys or priorities, so the queue must need neither.
+    """
     return config.order == "none" and config.priority_levels == 1
 
 
 class QueueDispatcher:
-    """Holds the in-memory state of one queue and makes all decisions about its messages.
+    """Holds the in-memory state of one queue, and makes all decisions about its messages.
 
-    It runs ahead of the log, so it must be discarded if one of its changes fails to commit.
+    Its state includes decisions that are not committed yet, so it must be discarded if a commit fails.
     """
 
     def __init__(self, stored: QueueState, now: ClockReading, random: Callable[[], float]) -> None:
@@ -124,9 +127,10 @@ class QueueDispatcher:
                 self._schedule_expiry(id_, now)
 
     def next_change(self, now: ClockReading, consumers: Mapping[int, int]) -> QueueChange:
-        """Start a new revision and return all decisions since the previous one as a record.
+        """Return the record that commits all changes to the queue since the last call, as a new revision.
 
-        `consumers` has the stored lease length of each stream that can take early leases.
+        `consumers` maps each Consume stream that may get messages before their commit to the lease
+        length that is stored for it.
         """
         consumers = consumers if self.may_use_runs else {}
         self.reservation.propose(
@@ -154,7 +158,7 @@ class QueueDispatcher:
         return change
 
     def totals(self) -> pb.QueueTotals:
-        """Return the totals, including what was counted since the last change."""
+        """Return the queue's counters, such as of deliveries, including their uncommitted increments."""
         totals = deepcopy(self.head.totals)
         for name, count in self.total_increments.items():
             setattr(totals, name, getattr(totals, name) + count)
@@ -162,17 +166,17 @@ class QueueDispatcher:
 
     @property
     def next_delivery_ms(self) -> float:
-        """The monotonic time from which a message may be delivered."""
+        """The earliest monotonic time at which the queue may deliver, given its pause and rate limit."""
         return inf if self.held_reason else self.throttle.next_delivery_ms
 
     @property
     def has_moved_cursors(self) -> bool:
-        """Whether a cursor has moved since the last change."""
+        """Whether the queue's read position in any partition has changed since the last `next_change`."""
         return bool(self._moved_cursors or self.postponed.changed_partitions)
 
     @property
     def may_use_runs(self) -> bool:
-        """Whether new messages may be opened or reserved without reading their keys."""
+        """Whether new messages may be tracked as ranges of offsets, without looking at their keys."""
         return allows_runs(self.config) and not self.postponed
 
     def redefine(self, definition: pb.QueueDefinition, owner: Owner) -> None:
@@ -186,7 +190,10 @@ class QueueDispatcher:
         self.throttle = DeliveryThrottle(self.config)
 
     def set_cursor(self, partition: PartitionId, offsets: tuple[int, ...]) -> None:
-        """Set a partition's cursor, or remove it if `offsets` is empty."""
+        """Set the queue's read position in a partition, which has an offset for each priority.
+
+        If `offsets` is empty, the queue forgets the partition.
+        """
         self.cursors[partition] = self._moved_cursors[partition] = offsets
         if not offsets:
             del self.cursors[partition]
@@ -196,11 +203,12 @@ class QueueDispatcher:
             self.head.passed_over.pop(partition_map_key(partition), None)
 
     def advance_cursor(self, partition: PartitionId, offsets: tuple[int, ...], seen: int) -> int:
-        """Move a cursor forward, and return how many offsets were skipped without being read.
+        """Advance the read position in a partition, and return how many offsets will never be read.
 
-        The caller has processed `seen` offsets. The others that the highest priority passes over wait
-        for a lower priority. They count as skipped once they no longer fit between the two
-        priorities' cursors.
+        The position has an offset for each priority. `seen` is the number of offsets that the caller
+        has processed. Any other offsets that the highest priority has passed are left for the lower
+        priorities, and count as never read once they no longer fit between the lowest and the highest
+        of the offsets.
         """
         before = self.cursors[partition]
         key = partition_map_key(partition)
@@ -213,7 +221,7 @@ class QueueDispatcher:
         return max(0, passed_over - between) if is_exact or not seen else 0
 
     def skip_to(self, partition: PartitionId, offset: int) -> int:
-        """Move a cursor to at least this offset, and return how many unread offsets that skips."""
+        """Advance a partition's read position to `offset`, and return the unread offsets skipped."""
         cursor = self.cursors[partition]
         skipped = self.postponed.keep_only(partition, start=offset) if self.postponed else 0
         if min(cursor) >= offset:
@@ -230,16 +238,16 @@ class QueueDispatcher:
         return unread
 
     def _passed_over_count(self, partition: PartitionId) -> int:
-        """Return how many offsets the highest priority has left for lower priorities to read."""
+        """Return how many offsets the top priority's reader has passed and left to lower priorities."""
         cursor = self.cursors[partition]
         if between := max(cursor) - min(cursor):
             return self.head.passed_over.get(partition_map_key(partition), between)
         return 0
 
     def truncate_partition(self, partition: PartitionId, end: int) -> int:
-        """Forget the offsets from `end` on, which a forced recovery lost.
+        """Forget a partition's messages from offset `end` on, because a forced recovery has lost them.
 
-        Return how many messages close.
+        Return the number of unfinished messages that this removes.
         """
         if partition in self.cursors:
             self.set_cursor(partition, tuple(min(each, end) for each in self.cursors[partition]))
@@ -255,10 +263,10 @@ class QueueDispatcher:
         )
 
     def restart_at(self, offsets: Mapping[PartitionId, int]) -> None:
-        """Close the messages of these partitions, and read them again from these offsets.
+        """Drop the unfinished messages of these partitions, and read on from these offsets instead.
 
-        Dead messages stay, so that each failure still leaves its dead letter. So do messages that
-        have a holder.
+        Messages that wait to be dead-lettered are kept, so that each failure still leaves its dead
+        letter. So are those that a Redis consumer or a transaction holds.
         """
         for id_, row in list(self.open_messages.messages.items()):
             delivery = self.open_messages.delivery_of(id_)
@@ -276,14 +284,17 @@ class QueueDispatcher:
             )  # Old receipts must not fit the new messages.
 
     def admit_or_postpone(self, rows: Iterable[MessageRange], now: ClockReading) -> None:
-        """Open newly read rows, but postpone those whose keys have too many open messages."""
+        """Add newly read messages to the queue, except those whose key has too many unfinished ones.
+
+        The queue stores only the offsets of such messages, and reads them again later.
+        """
         may_begin = not self.reservation.offsets  # A worker may hold a reserved message.
         for row in rows:
             if row.run or not self.postponed.postpone_if_crowded(row, may_begin=may_begin):
                 self.admit(row, now)
 
     def admit(self, message: MessageRange, now: ClockReading) -> None:
-        """Give newly read messages their ids, and open them.
+        """Give newly read messages their ids, and add them to the queue's unfinished messages.
 
         They become ready, unless the former coordinator may have leased them.
         """
@@ -300,28 +311,29 @@ class QueueDispatcher:
             self.admit(message.subrange(length, message.length - length), now)
 
     def set_resolved(self, partition: PartitionId, resolved: ResolvedOffsets) -> None:
-        """Replace the resolved offsets of a partition of the dead-letter topic."""
+        """Record which offsets of a dead-letter partition have been redriven or purged."""
         self.resolved[partition] = self._newly_resolved[partition] = resolved
         if not resolved.bounds:
             del self.resolved[partition]
 
     def drop_rows(self, ids: Iterable[int]) -> int:
-        """Close these rows and return how many messages they had.
+        """Remove the message ranges with these ids from the queue, and return how many messages they had.
 
-        Messages in SENDING are skipped, because they may already be stored as dead letters.
+        Messages that are being sent to the dead-letter topic are kept, because they may already be
+        stored there.
         """
         held = self.open_messages
         dropped = [i for i in ids if i in held.messages and i not in held.by_phase[SENDING]]
         return sum(map(held.close_row, dropped))
 
     def drop_messages(self, ids: range) -> int:
-        """Close the open messages among these ids, and return their number."""
+        """Remove the unfinished messages among these ids from the queue, and return their number."""
         return self.drop_rows(
             [first for first, _, row in self.isolate_rows(ids) if row is not None]
         )
 
     def drop_waiting(self, partition: PartitionId, start: int) -> int:
-        """Drop the messages below the log's start that no worker has, and return their number."""
+        """Drop a partition's ready and delayed messages below offset `start`, and return their number."""
         self._split_at(partition, start)
         waiting = (*self.open_messages.by_phase[READY], *self.open_messages.by_phase[DELAYED])
         messages = ((id_, self.open_messages.messages[id_]) for id_ in waiting)
@@ -330,7 +342,7 @@ class QueueDispatcher:
         )
 
     def revive_dead_messages(self, now: ClockReading) -> None:
-        """Make the dead messages ready again, because there is no topic to store them in."""
+        """Requeue the messages that wait to be dead-lettered, as the queue has no dead-letter topic."""
         for id_ in list(self.open_messages.by_phase[DEAD]):
             self._set_phase(id_, READY)
             self._schedule_expiry(id_, now)
@@ -358,17 +370,21 @@ class QueueDispatcher:
             self._schedule_expiry(id_, now)
 
     def lease(self, count: int, lessee: LeaseOptions, now: ClockReading) -> list[RowLease]:
-        """Lease up to `count` messages, which must not be delivered before the next commit.
+        """Lease up to `count` messages to a worker. They may be sent only after the next commit.
 
-        Call `process_timers` first, and call `next_change` before the next `process_timers`. A lease is identified by
-        its revision, so one revision must not lease the same message twice.
+        Call `process_timers` before this, and `next_change` before the next `process_timers`. A lease
+        is identified by the revision that commits it, so one revision must not lease the same message
+        twice.
         """
         return self._lease(count, lessee, now, self.head.revision + 1, ID_END)
 
     def lease_early(
         self, count: int, lessee: LeaseOptions, consumer: int, now: ClockReading
     ) -> list[RowLease]:
-        """Lease up to `count` of the messages that are reserved for this stream, without a commit."""
+        """Lease up to `count` messages that may be sent to a Consume stream without awaiting a commit.
+
+        Only messages that an earlier commit has reserved for this stream qualify.
+        """
         ids_end = self.reservation.early_lease_ids_end(
             consumer, lessee.stored_lease_ms, now.monotonic_ms
         )
@@ -382,7 +398,10 @@ class QueueDispatcher:
     def _lease(
         self, count: int, lessee: LeaseOptions, now: ClockReading, number: int, ids_end: int
     ) -> list[RowLease]:
-        """Lease the next messages below `ids_end`, under the lease number `number`."""
+        """Lease up to `count` of the next messages with ids below `ids_end`.
+
+        `number` identifies the lease in the messages' receipts.
+        """
         leases: list[RowLease] = []
         held = self.open_messages
         room = RECEIVE_BYTES_MAX
@@ -450,7 +469,7 @@ class QueueDispatcher:
         return results
 
     def end_session_leases(self, session: int, now: ClockReading) -> None:
-        """End the leases of a stream that has ended. Their messages are the next to be delivered."""
+        """End the leases of a Consume stream that has closed, so that its messages are delivered next."""
         for id_ in [
             id_
             for id_, each in self.open_messages.stream_leases.items()
@@ -459,7 +478,11 @@ class QueueDispatcher:
             self._retry_or_mark_dead(id_, 0, "its worker disconnected", now)
 
     def end_grace_leases(self, grace_ms: int, now: ClockReading) -> None:
-        """End the inherited leases that were shortened to this grace period and not taken over."""
+        """End the leases of workers that have not reconnected after a failover of the coordinator.
+
+        These are the leases that the failover shortened to `grace_ms`, and that no new stream has taken
+        over.
+        """
         for id_ in list(self.open_messages.by_phase[LEASED]):
             delivery = self.open_messages.delivery_of(id_)
             was_cut = delivery.until_ms > now.wall_ms + grace_ms + CLOCK_MARGIN_MS
@@ -472,7 +495,10 @@ class QueueDispatcher:
         self.process_timers(now)
 
     def unclaimed_rows(self) -> list[int]:
-        """Return the rows that are leased only because the former coordinator reserved them."""
+        """Return the ids of the message ranges that the former coordinator may have delivered.
+
+        It had reserved them for delivery before a commit, and no worker has claimed them since.
+        """
         leased = (
             (id_, self.open_messages.delivery_of(id_))
             for id_ in self.open_messages.by_phase[LEASED]
@@ -480,7 +506,7 @@ class QueueDispatcher:
         return [id_ for id_, each in leased if not (each.attempts or each.holder)]
 
     def end_inheritance(self, now: ClockReading) -> None:
-        """Release the unclaimed rows, because it is known that no worker holds them."""
+        """Requeue the messages that the former coordinator reserved, now that no worker can have them."""
         # A time marks the next delivery as a redelivery.
         seen_at_ms = now.wall_ms if self.reservation.unreported_consumers else 0
         for id_ in self.unclaimed_rows():
@@ -489,14 +515,15 @@ class QueueDispatcher:
         self.reservation.inherited_until_ms = None
 
     def _lease_to_unknown(self, id_: int, until_ms: float, now: ClockReading) -> None:
-        """Mark a reserved row as leased to an unknown worker of the former coordinator."""
+        """Mark messages as leased to an unknown worker, as the former coordinator may have sent them."""
         self.open_messages.set_delivery(id_, DeliveryState(LEASED, 0, EARLY_LEASE, now.wall_ms))
         self._set_timed_phase(id_, LEASED, max(0, ceil(until_ms - now.monotonic_ms)), now)
 
     def isolate_rows(self, ids: range) -> Iterator[tuple[int, int, int | None]]:
-        """Split rows so that these messages have rows of their own, and yield each id, length and row.
+        """Split the queue's message ranges so that none crosses either end of `ids`.
 
-        A message that is not open has the length 1 and the row None.
+        Yield the first id, the length and the range's id for each range within `ids`. For an id that is
+        not an unfinished message, the length is 1 and the range's id is None.
         """
         id_ = ids.start
         while id_ < ids.stop:
@@ -508,7 +535,11 @@ class QueueDispatcher:
             id_ += length
 
     def _check_receipt(self, row: int | None, lease: int, *, is_late_ok: bool) -> pb.SettleResult:
-        """Check a receipt. If it proves a delivery by the former coordinator, count that."""
+        """Return whether a worker's receipt is still valid for these messages, as a `SettleResult`.
+
+        If the receipt proves an uncommitted delivery by the former coordinator, that delivery is
+        counted now.
+        """
         if row is None:
             return pb.SETTLE_RESULT_GONE
         delivery = self.open_messages.delivery_of(row)
@@ -553,7 +584,7 @@ class QueueDispatcher:
             self._retry_or_mark_dead(id_, None, how.error or "rejected", now)
 
     def _split_at(self, partition: PartitionId, offset: int) -> None:
-        """Split the run that has messages on both sides of this offset, if there is one."""
+        """Split the range of messages that extends across this offset of a partition, if there is one."""
         for id_ in list(self.open_messages.runs):
             message = self.open_messages.messages[id_]
             if message.offset < offset and message.partition_id == partition:
@@ -567,7 +598,10 @@ class QueueDispatcher:
     def _retry_or_mark_dead(
         self, id_: int, delay_ms: int | None, error: str, now: ClockReading
     ) -> None:
-        """Retry a message after a delay. Mark it dead if the delay is None or no attempt is left."""
+        """Retry a failed message after a delay, or mark it for the dead-letter topic.
+
+        It is marked if `delay_ms` is None, or if it has no attempt left.
+        """
         if delay_ms is None or self.is_last_attempt(self.open_messages.delivery_of(id_)):
             self._set_phase(id_, DEAD, error)
         else:
@@ -595,7 +629,7 @@ class QueueDispatcher:
             self.open_messages.close_row(id_)
 
     def _set_timed_phase(self, id_: int, phase: int, duration_ms: int, now: ClockReading) -> None:
-        """Put a row into the phase LEASED or DELAYED for a duration."""
+        """Mark messages as LEASED or DELAYED, and set the timer that ends this after `duration_ms`."""
         before = self.open_messages.delivery_of(id_)
         until_ms = now.wall_ms + duration_ms
         session = self.open_messages.stream_leases.get(id_) if phase == LEASED else None
@@ -613,6 +647,9 @@ class QueueDispatcher:
 
 
 def _restarted_deadline_ms(duration_ms: int, until_ms: int, now: ClockReading) -> float:
-    """Return the monotonic end of a stored lease or delay that a new dispatcher restarts."""
+    """Return the monotonic time at which a stored lease or delay ends, after a change of coordinator.
+
+    It gets its full duration again, but at most CLOCK_MARGIN_MS more than remains by the wall clock.
+    """
     left_ms = max(0, until_ms - now.wall_ms) + CLOCK_MARGIN_MS
     return now.monotonic_ms + min(left_ms, duration_ms)

@@ -27,7 +27,7 @@ NEVER_DELIVERED: Final = DeliveryState()
 """The delivery state of a message that was never leased. It is compared by identity."""
 READ_AHEAD_MESSAGES: Final = 2_000
 READ_AHEAD_BYTES: Final = 8 << 20
-"""A priority level stops reading while it offers READ_AHEAD messages or this many bytes."""
+"""A priority level stops reading while it offers READ_AHEAD_MESSAGES messages, or this many bytes."""
 CROWDED_KEYS_PER_LEVEL: Final = 200
 """A key has too many open messages if this many such keys would fill a priority level."""
 SESSION_GRACE_MS: Final = 30_000
@@ -51,12 +51,12 @@ class LeaseOptions(NamedTuple):
 
     @property
     def stored_lease_ms(self) -> int:
-        """How long a new coordinator honours the leases."""
+        """The lease length that is stored, which a new coordinator honours after a failover."""
         return min(self.lease_ms, self.grace_ms) if self.stream_id else self.lease_ms
 
 
 class _PriorityLevel:
-    """The offered rows of one priority level, and its number of open messages."""
+    """The deliverable messages of one priority level, and its count of all unfinished messages."""
 
     def __init__(self) -> None:
         self.offered: SortedList[int] = SortedList()
@@ -64,9 +64,11 @@ class _PriorityLevel:
 
 
 class OpenMessages:
-    """The messages that a queue has read and not finished with.
+    """The messages that a queue has read and not finished with, indexed for delivery and timeouts.
 
-    Only `open`, `split`, `set_delivery` and `close_row` may change them, because these keep the indexes current.
+    Consecutive messages in the same state share one `MessageRange`, or *row*, which has the id of its
+    first message. Change the rows only through the methods of this class, which keep the indexes
+    current.
     """
 
     def __init__(self, stored: QueueState, config: QueueConfig) -> None:
@@ -115,7 +117,7 @@ class OpenMessages:
             self._update_indexes(id_, None, self.delivery_of(id_).phase)
 
     def set_limit(self, count: int) -> None:
-        """Limit the open messages to this number, or to max.open if that is lower."""
+        """Limit the number of unfinished messages to `count`, or to the setting max.open if lower."""
         self.limit = min(count, self._max_open)
         self._level_limit = max(1, self.limit // len(self._levels))
         self._crowded_key_size = max(1, self._level_limit // CROWDED_KEYS_PER_LEVEL)
@@ -126,11 +128,11 @@ class OpenMessages:
         return sum(self.counts)
 
     def delivery_of(self, id_: int) -> DeliveryState:
-        """Return the delivery state of a row."""
+        """Return the delivery state of the message, or range of messages, that begins with this id."""
         return self._deliveries.get(id_, NEVER_DELIVERED)
 
     def row_of(self, id_: int) -> int | None:
-        """Return the id of the row that contains this message, or None if it is not open."""
+        """Return the first id of the range that contains a message, or None if the queue has none."""
         if id_ in self.messages:
             return id_
         if index := bisect_left(self.runs, id_):
@@ -139,9 +141,9 @@ class OpenMessages:
         return None
 
     def room(self, level: int, *, is_wanted: bool = False) -> int:
-        """Return how many more messages the priority level may open.
+        """Return how many more messages the queue may read into memory for a priority level.
 
-        `is_wanted` means that a receiver waits for them, so the read-ahead limit does not apply.
+        With `is_wanted`, a receiver is waiting for them, so the limit on reading ahead does not apply.
         """
         at = self._levels[level]
         room = self._level_limit - at.open
@@ -158,23 +160,30 @@ class OpenMessages:
         return self._level_of(message).open >= self._level_limit
 
     def is_crowded(self, message: MessageRange) -> bool:
-        """Return whether the message's key has too many open messages, and its level is half full."""
+        """Return whether a message's key has so many unfinished messages that it should be postponed.
+
+        That is never the case while the message's priority level is less than half full.
+        """
         is_long = len(self._ids_by_key.get(message.key_hash, ())) >= self._crowded_key_size
         return is_long and 2 * self._level_of(message).open >= self._level_limit
 
     def needs_more_of_key(self, key_hash: int, priorities: Iterable[int]) -> bool:
-        """Return whether a key has few open messages left, and these priorities have room for more."""
+        """Return whether the queue should read more of a key's postponed messages.
+
+        It should if few of the key's messages are left in memory, and these priorities have room for
+        more.
+        """
         top = len(self._levels) - 1
         return len(self._ids_by_key.get(key_hash, ())) <= self._crowded_key_size // 2 and all(
             self._levels[min(each, top)].open < self._level_limit for each in priorities
         )
 
     def is_blocked(self) -> bool:
-        """Return whether a priority level is full although it has nothing to deliver."""
+        """Return whether a priority level has reached its share of max.open, yet can deliver nothing."""
         return any(each.open >= self._level_limit and not each.offered for each in self._levels)
 
     def has_offers(self, only: PartitionFilter = None) -> bool:
-        """Return whether a message of these partitions can be delivered."""
+        """Return whether a message can be delivered now from the partitions in `only`, or from any."""
         return (
             bool(self._offers_by_partition)
             if only is None
@@ -182,15 +191,18 @@ class OpenMessages:
         )
 
     def offered_rows(self) -> Iterator[tuple[int, int]]:
-        """Yield the id and the length of each offered row of the lowest level, by ascending id."""
+        """Yield the first id and the length of each deliverable range of the lowest priority, by id."""
         return ((id_, self.messages[id_].length) for id_ in self._levels[0].offered)
 
     def next_offers(self) -> Iterator[MessageRange]:
-        """Yield the offered rows in delivery order."""
+        """Yield the messages that can be delivered now, as ranges in delivery order."""
         return (self.messages[id_] for level in reversed(self._levels) for id_ in level.offered)
 
     def in_delivery_order(self, only: PartitionFilter, *, several_per_key: bool) -> Iterator[int]:
-        """Yield ids in delivery order. The caller must lease each before it takes the next."""
+        """Yield the ids of the deliverable message ranges, in delivery order.
+
+        The caller must lease each range before it asks for the next.
+        """
         for level in reversed(self._levels):
             if only is not None:
                 yield from (id_ for id_ in list(level.offered) if self._partition_of(id_) in only)
@@ -206,21 +218,21 @@ class OpenMessages:
                     yield each
 
     def ready_among(self, ids: Iterable[int]) -> Iterator[int]:
-        """Yield the ready messages among these ids, after giving each a row of its own."""
+        """Yield those of the ids whose messages are ready, after splitting each off its range."""
         for id_ in ids:
             if (row := self.row_of(id_)) is not None and row in self.by_phase[READY]:
                 self.isolate(row, id_, 1)
                 yield id_
 
     def open_row(self, id_: int, message: MessageRange) -> None:
-        """Add a row in the phase READY."""
+        """Add a newly read message, or range of messages, as ready for delivery."""
         self.messages[id_] = self._opened[id_] = message
         if message.run:
             insort(self.runs, id_)
         self._update_indexes(id_, None, READY)
 
     def split(self, id_: int, length: int) -> None:
-        """Shorten a row to at most `length` messages. The others become a row in the same state."""
+        """Split a range of messages after its first `length`. Both parts keep the delivery state."""
         whole = self.messages[id_]
         if length >= whole.length:
             return
@@ -242,15 +254,15 @@ class OpenMessages:
             self._offers_by_partition[whole.topic_id, whole.partition] += 1
 
     def isolate(self, row: int, id_: int, length: int) -> None:
-        """Make `length` messages of a row, from `id_` on, a row of their own."""
+        """Split the range `row`, so that `length` messages from `id_` on form a range of their own."""
         if id_ > row:
             self.split(row, id_ - row)
         self.split(id_, length)
 
     def replace_with_message(self, id_: int, message: MessageRange) -> None:
-        """Replace a row of length 1 by a fully described message.
+        """Replace a range of one message by a description that also has its key and priority.
 
-        Call `rebuild_indexes` before its key matters.
+        Call `rebuild_indexes` before the queue relies on the key for ordering.
         """
         phase = self.delivery_of(id_).phase
         self._update_indexes(id_, phase, None)
@@ -260,7 +272,7 @@ class OpenMessages:
         self._update_indexes(id_, None, phase)
 
     def set_delivery(self, id_: int, delivery: DeliveryState, *, keeps_timer: bool = False) -> None:
-        """Replace a row's delivery state, and by default cancel its timer."""
+        """Set the delivery state of a range of messages. Cancel its timer unless `keeps_timer`."""
         before = self.delivery_of(id_).phase
         self._deliveries[id_] = self._changed[id_] = delivery
         if not keeps_timer:
@@ -270,7 +282,7 @@ class OpenMessages:
         self._update_indexes(id_, before, delivery.phase)
 
     def close_row(self, id_: int) -> int:
-        """Remove a row that the queue has finished with, and return its number of messages."""
+        """Remove a range of messages that the queue has finished with, and return its length."""
         self._update_indexes(
             id_, (delivery := self._deliveries.pop(id_, NEVER_DELIVERED)).phase, None
         )
@@ -290,19 +302,23 @@ class OpenMessages:
         return message.length
 
     def set_origin(self, id_: int, partition: PartitionId) -> None:
-        """Count a leased, redriven message as part of the partition that it first came from."""
+        """Record the partition that a leased, redriven dead letter originally came from.
+
+        Receivers that accept only certain partitions then see the message as part of that partition.
+        """
         if id_ in self.by_phase[LEASED] and not self.messages[id_].run:
             self._origins[id_] = partition
 
     @property
     def has_changes(self) -> bool:
-        """Whether there are changes to commit. Newly read messages can be read again, so they do
-        not count.
+        """Whether a message has changed its delivery state, or was finished, since `take_changes`.
+
+        Newly read messages do not count, because they can be read again after a failure.
         """
         return bool(self._changed or self._closed)
 
     def take_changes(self) -> tuple[dict[int, MessageRange], dict[int, DeliveryState], list[int]]:
-        """Return and clear the opened rows, the changed delivery states and the closed ids."""
+        """Return and forget the uncommitted changes: new messages, delivery states and finished ids."""
         changes = self._opened, self._changed, self._closed
         self._opened = {}
         self._changed = {}
@@ -329,7 +345,10 @@ class OpenMessages:
             yield id_
 
     def _update_indexes(self, id_: int, before: int | None, after: int | None) -> None:
-        """Update the indexes after a change of phase. None means that the message is not open."""
+        """Update the indexes when messages change their phase, for example from READY to LEASED.
+
+        `before` is None for new messages, and `after` is None for finished ones.
+        """
         message = self.messages[id_]
         length = message.run or 1
         if self.on_phase_change:

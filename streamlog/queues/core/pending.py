@@ -43,7 +43,10 @@ PendingId = tuple[int, int]
 
 
 class _PendingIndex:
-    """Finds pending entries. It does not refer to the dispatcher, which refers to it."""
+    """Indexes a Redis consumer group's pending entries by their offset and by their consumer.
+
+    The dispatcher refers to this index, so the index must not refer back, which would be a cycle.
+    """
 
     def __init__(self) -> None:
         self.rows: dict[int, int] = {}
@@ -87,13 +90,16 @@ class PendingEntryList:
                 self._index.add(row, stored.messages[row], delivery)
 
     def add_changes(self, change: QueueChange) -> None:
-        """Add the holders that have changed to the dispatcher's next change."""
+        """Write the consumers that were added, changed or deleted into the queue's next commit record."""
         add_holders(change, self._changed)
         self._changed = {}
         self.must_commit = False
 
     def touch_holder(self, name: bytes, now_ms: int, *, is_active: bool = False) -> int:
-        """Record that a consumer has asked for entries or got some, and return its id. It may be new."""
+        """Record that a Redis consumer was seen now, create it if it is new, and return its id.
+
+        `is_active` says that the consumer has got entries, and not only asked for them.
+        """
         if (holder := self.holders.get(name)) is None:
             self._evict_idle_holder()
             holder = StreamConsumer(max(self.holder_names, default=0) + 1, now_ms)
@@ -104,9 +110,10 @@ class PendingEntryList:
         return holder.id
 
     def delete_holder(self, name: bytes) -> int:
-        """Delete a holder with its entries, and return their number.
+        """Delete a Redis consumer with its pending entries, and return how many entries were deleted.
 
-        If that is DELETED_AT_ONCE, the holder stays with any further entries, so call this again.
+        If the result is DELETED_AT_ONCE, the consumer still exists and may have more entries, so call
+        this again.
         """
         if (holder := self.holders.get(name)) is None:
             return 0
@@ -128,7 +135,7 @@ class PendingEntryList:
         self.delete_holder(min(idle)[1])
 
     def count(self, holder: int = ANY_HOLDER) -> int:
-        """Return the number of a holder's entries."""
+        """Return the number of one consumer's pending entries, or by default of the whole group's."""
         return len(self._index.ids.get(holder, ()))
 
     def ids(
@@ -137,7 +144,7 @@ class PendingEntryList:
         first: PendingId | None = None,
         last: PendingId | None = None,
     ) -> Iterator[PendingId]:
-        """Iterate in order over a holder's entries between two ids, which are both included."""
+        """Iterate in order over the ids of a consumer's pending entries, between inclusive bounds."""
         ids = self._index.ids.get(holder)
         return iter(()) if ids is None else ids.irange(first, last)
 
@@ -150,11 +157,11 @@ class PendingEntryList:
         return id_[1] in self._index.rows and self.message(id_).timestamp_ms == id_[0]
 
     def row_of(self, id_: PendingId) -> int | None:
-        """Return the message id of an entry, or None if it is not pending."""
+        """Return the queue's message id for a stream entry, or None if the entry is not pending."""
         return self._index.rows[id_[1]] if id_ in self else None
 
     def message(self, id_: PendingId) -> MessageRange:
-        """Return the row of a pending entry."""
+        """Return the queue's description of a pending entry, such as its offset and its size."""
         return self._open_messages.messages[self._index.rows[id_[1]]]
 
     def delivery(self, id_: PendingId) -> DeliveryState:
@@ -162,7 +169,10 @@ class PendingEntryList:
         return self._open_messages.delivery_of(self._index.rows[id_[1]])
 
     def add(self, row: int, time_ms: int, holder: int, call_id: int, now_ms: int) -> None:
-        """Make the first message of a ready row pending. `time_ms` is the time in its id."""
+        """Deliver the first message of the ready range `row` to a consumer, as a pending entry.
+
+        `time_ms` is the time part of the entry's stream id.
+        """
         self._open_messages.split(row, 1)
         first = self._open_messages.messages[row]
         message = MessageRange(
@@ -183,7 +193,7 @@ class PendingEntryList:
     def redeliver(
         self, id_: PendingId, holder: int, call_id: int, at_ms: int, deliveries: int
     ) -> None:
-        """Deliver a pending entry again, to the same holder or to another."""
+        """Record another delivery of a pending entry, to the same consumer or to another."""
         row = self._index.rows[id_[1]]
         before = self.delivery(id_)
         self._index.remove(self.message(id_), before)
@@ -199,7 +209,10 @@ class PendingEntryList:
         self._open_messages.set_delivery(row, DeliveryState())
 
     def close(self, id_: PendingId, total: str) -> bool:
-        """Remove an entry, and count it in a field of QueueTotals. Return whether it was pending."""
+        """Remove a pending entry from the group, and return whether it was pending.
+
+        `total` names the counter of `QueueTotals` to increment, such as "purged".
+        """
         if is_pending := id_ in self:
             self._dispatcher.total_increments[total] += self._open_messages.close_row(
                 self._index.rows[id_[1]]

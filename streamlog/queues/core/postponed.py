@@ -26,7 +26,11 @@ PartitionKey = tuple[PartitionId, int]
 
 
 class PostponedKeys:
-    """The postponed messages of one queue, including changes that are not committed yet."""
+    """Remembers the offsets of the messages that a queue has skipped because their key is backed up.
+
+    The queue reads these *postponed* messages again once the key has room. The state includes changes
+    that are not committed yet.
+    """
 
     def __init__(
         self, stored: Mapping[PartitionId, Sequence[PostponedRange]], open_messages: OpenMessages
@@ -45,11 +49,15 @@ class PostponedKeys:
         return bool(self._ranges)
 
     def ranges_of(self, partition: PartitionId) -> list[PostponedRange]:
-        """Return the ranges of a partition."""
+        """Return a partition's offset ranges with postponed messages, for all keys and priorities."""
         return [each for key in self._keys_of(partition) for each in self._ranges[key].values()]
 
     def postpone_if_crowded(self, message: MessageRange, *, may_begin: bool) -> bool:
-        """Postpone a newly read message if its key requires that, and return whether it was postponed."""
+        """Postpone a newly read message if its key is backed up, and return whether it was postponed.
+
+        A key is backed up if it already has postponed messages. With `may_begin`, it is also backed up
+        if it has too many unfinished messages.
+        """
         key = (message.topic_id, message.partition), message.key_hash
         if key not in self._ranges:
             if not (
@@ -70,7 +78,7 @@ class PostponedKeys:
         return True
 
     def keys_with_room(self) -> Iterator[PartitionKey]:
-        """Yield the keys that have room for more open messages, in round-robin order."""
+        """Yield the keys whose postponed messages the queue has room for again, in round-robin order."""
         return (
             key
             for key, ranges in self._ranges.items()
@@ -82,11 +90,11 @@ class PostponedKeys:
         self._ranges[key] = self._ranges.pop(key)
 
     def start_of(self, key: PartitionKey) -> int | None:
-        """Return the offset from which a key must be read again, or None if it has no range."""
+        """Return the offset of a key's first postponed message, or None if it has none."""
         return min((each.start for each in self._ranges.get(key, {}).values()), default=None)
 
     def hashes_within(self, partition: PartitionId, offsets: range) -> list[int]:
-        """Return the hashes of the keys that must be read again from one of these offsets."""
+        """Return the hashes of the keys whose postponed messages begin within these offsets."""
         return [key[1] for key in self._keys_of(partition) if (self.start_of(key) or 0) in offsets]
 
     def resume(
@@ -96,9 +104,10 @@ class PostponedKeys:
         messages: Iterable[MessageRange],
         admit: Callable[[MessageRange], None],
     ) -> int:
-        """Open the postponed messages that have room, and return how many were found missing.
+        """Pass postponed messages that were read again to `admit`, as far as their keys have room.
 
-        `messages` must have all messages at these offsets of the keys that `hashes_within` returns.
+        Return how many postponed messages no longer exist. `messages` must have all messages at these
+        offsets for the keys that `hashes_within` returns.
         """
         reached = dict.fromkeys(self.hashes_within(partition, offsets), offsets.stop)
         for message in messages:
@@ -125,9 +134,10 @@ class PostponedKeys:
         )
 
     def keep_only(self, partition: PartitionId, start: int = 0, end: int = OFFSETS_END) -> int:
-        """Forget the postponed messages outside these offsets, and return their number.
+        """Forget a partition's postponed messages outside `start` to `end`, and return their number.
 
-        That number is too low if a part of a range remains. The rest is counted when the range ends.
+        The number is too low if only a part of a key's offset range is cut off. The other lost messages
+        are counted when that range is used up.
         """
         return sum(self._trim_ranges(key, start, end) for key in self._keys_of(partition))
 

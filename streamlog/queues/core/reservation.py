@@ -2,8 +2,8 @@
 
 While a queue is busy, each change also commits a *reservation*. That names the messages which are
 next in turn, and the streams that may get them. If no message is waiting, it gives the next few
-offsets of the active partitions their message ids instead. For WINDOW_MS after that change was
-proposed, the coordinator may grant *early leases* on the first delivery of those messages.
+offsets of the active partitions their message ids instead. For RESERVATION_WINDOW_MS after that change
+was proposed, the coordinator may grant *early leases* on the first delivery of those messages.
 
 The next coordinator *inherits* the reservation. It treats each reserved message as leased to an
 unknown worker, until every early lease must have ended. The named workers usually reconnect much
@@ -49,7 +49,10 @@ class _ReservedOffsets(NamedTuple):
 
 
 class _EarlyLeaseLimits(NamedTuple):
-    """The early leases that one change allows."""
+    """The limits within which one commit lets messages be leased before the next commit.
+
+    They name the Consume streams, the longest lease, a deadline, and the highest message id.
+    """
 
     consumers: Mapping[int, int] = {}
     lease_ms: int = 0
@@ -58,10 +61,17 @@ class _EarlyLeaseLimits(NamedTuple):
 
 
 class LeaseReservation:
-    """The reserved messages of one queue. All times are monotonic, except for `wall_ms`."""
+    """Reserves a queue's next messages, so that they can be delivered before their leases commit.
+
+    Each commit names the reserved messages, so that the next coordinator knows which may have been
+    delivered. All times are monotonic, except for `wall_ms`.
+    """
 
     def __init__(self, head: QueueHead, lasts_until_ms: float) -> None:
-        """Inherit the head's reservation, whose last lease ends at `lasts_until_ms`."""
+        """Take over the reservation that the former coordinator has stored in `head`, if any.
+
+        Every lease that the former coordinator may have granted under it ends by `lasts_until_ms`.
+        """
         self.offsets: dict[PartitionId, list[_ReservedOffsets]] = {}
         for each in head.reservation.offsets:
             reserved = _ReservedOffsets(each.offset, each.length, each.first_id)
@@ -76,7 +86,10 @@ class LeaseReservation:
         self._committed = self._proposed = _EarlyLeaseLimits()
 
     def reserved_id_for(self, message: MessageRange, now_ms: float) -> tuple[int | None, int]:
-        """Return the id that is reserved for a new row, or None, and for how many of its messages."""
+        """Return the message id that was reserved for a newly read range's first offset, or None.
+
+        Also return for how many of the range's messages that answer holds.
+        """
         partition = message.topic_id, message.partition
         self._read_at_ms[partition] = now_ms
         for offset, length, first_id in self.offsets.get(partition, ()):
@@ -85,12 +98,15 @@ class LeaseReservation:
         return None, message.length
 
     def count_leases(self, count: int, now_ms: float) -> None:
-        """Count leased messages, whether early or not. The next reservation grows with their number."""
+        """Record that messages were leased. The more there are, the more the next commit reserves."""
         self._leased = self._leased + count
         self._leased_at_ms = now_ms
 
     def early_lease_ids_end(self, consumer: int, lease_ms: int, now_ms: float) -> int:
-        """Return the id below which this stream may get early leases of this length now."""
+        """Return the id below which messages may now be leased to a stream without awaiting a commit.
+
+        Return 0 if the reservation does not cover this stream, or leases of this length.
+        """
         for terms in (self._committed, self._proposed):
             is_named = consumer in terms.consumers and lease_ms <= terms.lease_ms
             if not is_named or now_ms >= terms.usable_until_ms:
@@ -98,7 +114,7 @@ class LeaseReservation:
         return min(self._committed.ids_end, self._proposed.ids_end)
 
     def has_unread(self, ids: range, cursors: Cursors) -> bool:
-        """Return whether one of the ids belongs to a reserved offset that has not been read."""
+        """Return whether any of these message ids is reserved for an offset that is not read yet."""
         return any(
             max(ids.start, first_id + max(0, min(cursors[partition]) - offset))
             < min(ids.stop, first_id + length)
@@ -113,7 +129,7 @@ class LeaseReservation:
 
     @property
     def lapses_at_ms(self) -> float:
-        """The time at which an unused reservation should be removed by a change, or infinity."""
+        """The time at which a commit should remove the reservation unless it is renewed, or infinity."""
         return self._proposed.usable_until_ms if self._proposed.consumers else inf
 
     def propose(
@@ -125,10 +141,11 @@ class LeaseReservation:
         now_ms: float,
         wall_ms: int,
     ) -> None:
-        """Renew the reservation in the head of a new change.
+        """Renew the reservation, and write it into `head`, which is about to be committed.
 
-        `offered` has the id and the length of each waiting row, by ascending id. `consumers` has
-        the lease length of each stream that should get early leases.
+        `offered` has the first id and the length of each deliverable range of messages, by ascending
+        id. `consumers` has the lease length of each Consume stream that should get messages before
+        their commit.
         """
         wanted = RESERVED_MESSAGES_MIN + GROWTH_FACTOR * self._leased
         self._leased = 0
@@ -158,7 +175,7 @@ class LeaseReservation:
                 head.reservation.offsets.add(topic_id=topic_id, partition=number, **each._asdict())
 
     def on_committed(self) -> None:
-        """Allow early leases under the last proposed change, which is now committed."""
+        """Record that the reservation from the last `propose` is committed, so that it may be used."""
         self._committed = self._proposed
 
     def _renew_offsets(self, head: QueueHead, cursors: Cursors, length: int, now_ms: float) -> None:
@@ -181,7 +198,10 @@ class LeaseReservation:
 
 
 def _id_after(count: int, rows: Iterable[tuple[int, int]]) -> int:
-    """Return the id that follows the first `count` messages of these rows, or 0 if there are fewer."""
+    """Return the message id that follows the first `count` messages, or 0 if there are fewer.
+
+    `rows` has the first id and the length of each range of messages.
+    """
     for id_, length in rows:
         if length >= count:
             return id_ + count

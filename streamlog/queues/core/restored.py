@@ -20,10 +20,10 @@ from streamlog.queues.v1.queues_pb2 import Cursor, QueueChange
 
 
 def restoring_change(saved: QueueChange) -> QueueChange:
-    """Return the first change of a queue that has the saved messages, and no workers.
+    """Turn a queue's state from a backup into the state change that recreates the queue.
 
-    A message that was leased is ready again, and that delivery does not count as an attempt. A
-    message with a holder stays pending, and an unfinished transaction is aborted. Raises
+    A message that was leased is ready again, and that delivery does not count as an attempt. An entry
+    that is pending for a Redis consumer stays pending, and an unfinished transaction is aborted. Raises
     StreamlogError if the state is not valid.
     """
     check_queue_name(saved.head.name)
@@ -72,7 +72,7 @@ def _check_columns(saved: QueueChange) -> None:
 
 
 def _has_valid_ranges(cursor: Cursor) -> bool:
-    """Return whether the postponed messages lie below the cursor of their priority."""
+    """Return whether each range of postponed offsets lies below the read position of its priority."""
     return all(
         each.priority < PRIORITY_LEVELS_MAX
         and each.start < each.end <= cursor.offsets[each.priority]
@@ -81,7 +81,7 @@ def _has_valid_ranges(cursor: Cursor) -> bool:
 
 
 def _has_valid_holders(saved: QueueChange) -> bool:
-    """Return whether each pending message is leased once, to a holder that exists."""
+    """Return whether each pending Redis stream entry is leased once, to a consumer that exists."""
     rows = saved.deliveries
     offsets = dict(zip(saved.opened.id, saved.opened.offset, strict=True))
     ids = {each.id for each in saved.holders if not each.deleted}

@@ -23,7 +23,10 @@ COORDINATOR_BYTES_MAX: Final = 32 << 20
 
 
 class SessionStateBudget:
-    """Divides one coordinator's memory for session states among the users who declared its queues."""
+    """Limits the memory that the states of Service Bus message sessions take at one coordinator.
+
+    Each user who has declared queues there gets a share of the limit.
+    """
 
     def __init__(self, committed: Callable[[], QueueStates]) -> None:
         self._committed = committed
@@ -72,7 +75,7 @@ class StoredSessions:
         budget.set_usage(self._queue, self._user, self._size_bytes)
 
     def set_lock(self, session: str, token: int) -> None:
-        """Give a session to the holder with this token, or to nobody if it is 0."""
+        """Lock a message session for the receiver with this token, or unlock it if the token is 0."""
         self.locks[session] = self._changed_locks[session] = token
         if not token:
             del self.locks[session]
@@ -102,7 +105,7 @@ class StoredSessions:
             del self.states[session]
 
     def add_changes(self, change: QueueChange) -> None:
-        """Move the changes since the last call into the queue's next record."""
+        """Write the locks and states that changed since the last call into the queue's next commit."""
         if self._size_bytes or change.head.session_bytes:
             change.head.session_user = self._user
             change.head.session_bytes = self._size_bytes

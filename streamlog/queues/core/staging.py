@@ -25,7 +25,10 @@ from streamlog.queues.v1.queues_pb2 import QueueChange, Staged
 
 
 class StagedAcknowledgements:
-    """One queue's acknowledgements of unfinished transactions, including uncommitted changes."""
+    """Holds the acknowledgements that transactions make on one queue, until they commit or abort.
+
+    The state includes changes that the queue has not committed yet.
+    """
 
     __slots__ = ("_changed", "_queue", "by_producer")
 
@@ -37,9 +40,10 @@ class StagedAcknowledgements:
     def stage(
         self, producer_id: int, staged: Staged, ids: Sequence[range], now: ClockReading
     ) -> None:
-        """Stage a transaction's acknowledgements of these messages, unless it has done so before.
+        """Record that a transaction acknowledges these messages, and keep them from other workers.
 
-        Raises CONDITION_FAILED, and stages nothing, if one of them has been settled by somebody else.
+        A repeated call does nothing. Raises CONDITION_FAILED, and records nothing, if somebody else has
+        settled one of the messages.
         """
         if (known := self.by_producer.get(producer_id)) and known.serial == staged.serial:
             return
@@ -57,7 +61,10 @@ class StagedAcknowledgements:
         self._changed[producer_id] = staged.SerializeToString()
 
     def staged_ids(self, except_producer: int = 0) -> set[int]:
-        """Return the ids of all staged messages, optionally without those of one producer."""
+        """Return the ids of the messages that open transactions have acknowledged.
+
+        The transaction of `except_producer` is left out.
+        """
         others = (each.bounds for key, each in self.by_producer.items() if key != except_producer)
         return {id_ for each in others for run in map(range, each[::2], each[1::2]) for id_ in run}
 
@@ -78,7 +85,11 @@ class StagedAcknowledgements:
     def apply_outcome(
         self, producer_id: int, serial: int, now: ClockReading, *, commit: bool
     ) -> None:
-        """Apply a transaction's outcome. An earlier staged one has lost its marker, and is aborted."""
+        """Remove the messages that a transaction acknowledged if it committed, or else requeue them.
+
+        An earlier transaction of the same producer is treated as aborted, because the marker with its
+        outcome was lost.
+        """
         if (staged := self.by_producer.get(producer_id)) is None or staged.serial > serial:
             return
         queue = self._queue
@@ -99,7 +110,7 @@ class StagedAcknowledgements:
         )
 
     def add_changes(self, change: QueueChange) -> None:
-        """Move the changes since the last call into the queue's next record."""
+        """Write the transactions that changed since the last call into the queue's next commit."""
         if self._changed:
             change.staged.update(self._changed)
             self._changed = {}

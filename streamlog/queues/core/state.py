@@ -53,11 +53,11 @@ def partition_map_key(partition: PartitionId) -> str:
 
 
 class MessageRange(NamedTuple):
-    """A queue's summary of one record, or of a run of records, which saves reading them again.
+    """What a queue remembers of one record, or of consecutive records, to avoid reading them again.
 
-    A *run* stands for messages with consecutive ids and offsets that all have the same delivery
-    state. It has the offset and roughly the timestamp of its first message, and the size of its
-    largest. Its messages never expire, and their keys and priorities are not known.
+    A range of several records is a *run*. Its messages have consecutive ids and offsets, and all have
+    the same delivery state. A run has the offset and roughly the timestamp of its first message, and
+    the size of its largest. Its messages never expire, and their keys and priorities are not known.
     """
 
     topic_id: int
@@ -75,16 +75,16 @@ class MessageRange(NamedTuple):
 
     @property
     def length(self) -> int:
-        """The number of messages that this row stands for."""
+        """The number of messages in this range."""
         return self.run or 1
 
     @property
     def partition_id(self) -> PartitionId:
-        """The topic id and the partition. Code that runs for each message reads the fields itself."""
+        """The topic id and the partition number. Hot paths read the two fields directly, for speed."""
         return self.topic_id, self.partition
 
     def subrange(self, skipped: int, length: int) -> MessageRange:
-        """Return a row for `length` of the messages, beginning after the first `skipped`."""
+        """Return the range of `length` messages that begins after this range's first `skipped`."""
         if length == (self.run or 1):
             return self
         return MessageRange(
@@ -137,7 +137,10 @@ class ResolvedOffsets(NamedTuple):
 
 
 class PostponedRange(NamedTuple):
-    """The range of offsets with the postponed messages of one key and priority (`core.postponed`)."""
+    """The offsets within which a queue has skipped the messages of one key and priority.
+
+    The queue reads them again when the key has room. See `core.postponed`.
+    """
 
     key_hash: int
     priority: int
@@ -156,10 +159,11 @@ Cursors = Mapping[PartitionId, tuple[int, ...]]
 
 @dataclass(frozen=True)
 class QueueState:
-    """The committed state of one queue. Its rows are keyed by the id of their first message.
+    """The committed state of one queue: its definition, read positions and unfinished messages.
 
-    Ids increase in the order of reading, except that reserved offsets get theirs in advance.
-    The head and the definition stay serialized, because each takes a kilobyte when it is parsed.
+    Each range of messages is keyed by the id of its first message. Ids increase in the order of
+    reading, except that reserved offsets get theirs in advance. The `QueueHead` and the definition stay
+    serialized, because each takes a kilobyte when it is parsed.
     """
 
     head_data: bytes
@@ -188,7 +192,7 @@ class QueueState:
 
     @property
     def head(self) -> QueueHead:
-        """A new copy of the queue's head."""
+        """A newly parsed `QueueHead`, which has the queue's name, id, revision and counters."""
         return QueueHead.FromString(self.head_data)
 
     @property
@@ -218,9 +222,10 @@ _BLANK: Final = QueueState(b"", b"", {}, {}, {})
 
 
 class QueueMachine(StateMachine[QueueStates, QueueChange, QueueChange]):
-    """The state machine of one partition of `__queues`.
+    """The replicated state machine of one partition of `__queues`.
 
-    A command is the record to append, and the response says whether it was accepted.
+    A command is one queue's `QueueChange`. It is appended only if it follows the queue's last revision,
+    and the response says whether it was.
     """
 
     def initial(self) -> QueueStates:
@@ -271,7 +276,7 @@ def build_change(
     opened: Mapping[int, MessageRange],
     deliveries: Mapping[int, DeliveryState],
 ) -> QueueChange:
-    """Build the stored form of a change."""
+    """Build the `QueueChange` record that stores these read positions, messages and delivery states."""
     return QueueChange(
         head=head,
         cursors=[
@@ -293,20 +298,20 @@ def add_definition(change: QueueChange, definition: QueueDefinition, owner: Owne
 def add_postponed(
     change: QueueChange, ranges: Mapping[PartitionId, Sequence[PostponedRange]]
 ) -> None:
-    """Store the postponed messages of the partitions whose cursors are in the change."""
+    """Add the offset ranges of postponed messages to each read position in a `QueueChange`."""
     for cursor in change.cursors if ranges else ():
         for each in ranges.get((cursor.topic_id, cursor.partition), ()):
             cursor.postponed.add(**each._asdict())
 
 
 def add_resolved(change: QueueChange, resolved: Mapping[PartitionId, ResolvedOffsets]) -> None:
-    """Store the resolved offsets of dead letters in the change."""
+    """Add the offsets of the redriven or purged dead letters to a `QueueChange`."""
     for (topic_id, number), each in sorted(resolved.items()):
         change.resolved.add(topic_id=topic_id, partition=number, **each._asdict())
 
 
 def add_holders(change: QueueChange, holders: Mapping[bytes, StreamConsumer | None]) -> None:
-    """Store holders in the change. None stands for a deleted one."""
+    """Add the consumers of a Redis consumer group to a `QueueChange`. None marks a deleted consumer."""
     for name, each in sorted(holders.items()):
         change.holders.add(name=name, **(each._asdict() if each else {"deleted": True}))
 
@@ -378,7 +383,7 @@ def _changed_postponed(
 def _apply_map_changes(
     before: Mapping[Key, Value], changes: Mapping[Key, Value]
 ) -> Mapping[Key, Value]:
-    """Apply changes, in which an empty value deletes its key."""
+    """Return a mapping with these changes applied. An empty value deletes its key."""
     if not changes:
         return before
     after = dict(before)

@@ -27,7 +27,10 @@ from streamlog.queues.v1.schedules_pb2 import ScheduleChange
 
 
 class ScheduleSenders:
-    """Runs a sender for each scheduled topic of one partition of `__schedules`, for one term."""
+    """Runs a `ScheduleSender` for each topic whose scheduled messages one coordinator stores.
+
+    An instance lasts for one Raft term in which this node leads the partition of `__schedules`.
+    """
 
     def __init__(
         self, state: Callable[[], ScheduleStates], make: Callable[[int], ScheduleSender]
@@ -103,7 +106,10 @@ class ScheduleCoordinator(
         return self._clock.wall_ms()
 
     def unconfirmed_now_ms(self) -> int:
-        """Return the time even while it is a guess. Use it for reports, never to send anything."""
+        """Return the cluster's time, even if most nodes have not confirmed it yet.
+
+        Use it for reports only, and never to decide that a message is due.
+        """
         return self._clock.wall_ms()
 
     def create_leader_state(self) -> ScheduleSenders:

@@ -44,9 +44,10 @@ ScheduleDecision = CommandDecision[ScheduleChange]
 def add_message(
     topic_id: int, entry: ScheduleEntry, state: ScheduleStates, *, same: tuple[int, ...] = ()
 ) -> ScheduleDecision:
-    """Add a message once. Raises SCHEDULE_ID_IN_USE, SCHEDULE_FULL or OVERLOADED.
+    """Add a message to a topic's schedule, unless the same message is already there under its id.
 
-    `same` has further fingerprints under which this message may already be stored.
+    `same` has other fingerprints by which an earlier attempt may have stored this message. Raises
+    SCHEDULE_ID_IN_USE, SCHEDULE_FULL or OVERLOADED.
     """
     known = state.get(topic_id, EMPTY_SCHEDULE).by_id.get(entry.id)
     if known is None:
@@ -84,7 +85,7 @@ def _check_room(state: ScheduleStates, user: str, size_bytes: int) -> None:
 
 
 def _usage_by_user(state: ScheduleStates) -> dict[str, ScheduleUsage]:
-    """Return what each user holds in all topics of the coordinator."""
+    """Return each user's counts and bytes of scheduled messages, over all of a coordinator's topics."""
     holdings: dict[str, ScheduleUsage] = {}
     for schedule in state.values():
         for user, holding in schedule.usage_by_user.items():
@@ -102,7 +103,7 @@ def _schedule_full_error(count: int, used_bytes: int, share: str) -> StreamlogEr
 
 
 def cancel(topic_id: int, id_: str, now_ms: int, state: ScheduleStates) -> ScheduleDecision:
-    """Cancel the message if it is pending."""
+    """Cancel a scheduled message, if it is still pending."""
     if (found := state.get(topic_id, EMPTY_SCHEDULE).state_of(id_)) != PENDING:
         return CommandDecision((), pb.CancelScheduledResponse(state=found))
     change = ScheduleChange(topic_id=topic_id, cancelled=id_, time_ms=now_ms)
@@ -110,7 +111,7 @@ def cancel(topic_id: int, id_: str, now_ms: int, state: ScheduleStates) -> Sched
 
 
 def move(topic_id: int, id_: str, due_ms: int, state: ScheduleStates) -> ScheduleDecision:
-    """Change the message's due time if it is pending."""
+    """Change the due time of a scheduled message, if it is still pending."""
     found = state.get(topic_id, EMPTY_SCHEDULE).state_of(id_)
     change = ScheduleChange(topic_id=topic_id, moved=id_, time_ms=due_ms)
     return CommandDecision(
@@ -121,7 +122,10 @@ def move(topic_id: int, id_: str, due_ms: int, state: ScheduleStates) -> Schedul
 def begin_round(
     topic: Topic, fenced_append: Outbox, owners: Iterable[bytes], now_ms: int, state: ScheduleStates
 ) -> ScheduleDecision:
-    """Begin a round with the first due messages of these owners, unless there is a round."""
+    """Choose the next due messages of these owners as the batch, or *round*, to send to a topic.
+
+    Nothing changes if the topic already has a round that is being sent.
+    """
     schedule = state.get(topic.topic_id, EMPTY_SCHEDULE)
     room_bytes = min(ROUND_BYTES_MAX, topic.config.max_batch_bytes)
     pending = merge(*(schedule.by_owner.get(each, ()) for each in owners), key=BY_TIME)
@@ -134,9 +138,9 @@ def begin_round(
 def withdraw_from_round(
     topic_id: int, round_: ScheduleRound, ids: Collection[str], state: ScheduleStates
 ) -> ScheduleDecision:
-    """Take messages out of the round, which makes them pending again.
+    """Take messages out of the batch that is being sent, so that they are pending again.
 
-    The caller must know that the batches which have these messages were never stored.
+    The caller must know that the topic has never stored these messages.
     """
     rest = [each for each in round_.ids if each not in ids]
     began = ScheduleRound(outbox=round_.outbox, partition_count=round_.partition_count, ids=rest)
@@ -149,7 +153,7 @@ def withdraw_from_round(
 def end_round(
     topic_id: int, sent: ScheduleRound, now_ms: int, state: ScheduleStates
 ) -> ScheduleDecision:
-    """Mark the round as sent, once all of its messages are stored in the topic."""
+    """Mark a batch of due messages as sent, once the topic has stored all of them."""
     change = ScheduleChange(topic_id=topic_id, sent=True, time_ms=now_ms)
     return CommandDecision(
         (change,) if state.get(topic_id, EMPTY_SCHEDULE).round == sent else (), None
@@ -157,7 +161,7 @@ def end_round(
 
 
 def forget_old_ids(topic_id: int, now_ms: int, state: ScheduleStates) -> ScheduleDecision:
-    """Forget the oldest ids that have been remembered for REMEMBERED_MS."""
+    """Forget the ids of the messages that were sent or cancelled more than ID_RETENTION_MS ago."""
     old = list(_entries_before(state.get(topic_id, EMPTY_SCHEDULE).ended, now_ms - ID_RETENTION_MS))
     return CommandDecision(
         (ScheduleChange(topic_id=topic_id, forgotten=len(old)),) if old else (), None

@@ -25,7 +25,7 @@ _LOG = logging.getLogger(__name__)
 class DueOwners(NamedTuple):
     """The owners who have due messages, divided by whether they may write to the topic.
 
-    Each owner is serialized as in `Entry.owner`.
+    Each owner is serialized as in `ScheduledMessageEntry.owner`.
     """
 
     allowed: list[bytes]
@@ -35,7 +35,7 @@ class DueOwners(NamedTuple):
     """When the first message of any other owner is due, or infinity."""
 
     def problem(self) -> str:
-        """Return the reasons of the holds as one sentence, or "" if nothing is held."""
+        """Return a sentence that says why due messages are held back, or "" if none are."""
         reasons = sorted(dict.fromkeys(self.held.values()))
         if (more := len(reasons) - REASONS_SHOWN_MAX) > 0:
             reasons[REASONS_SHOWN_MAX:] = [f"{more:,} more owners lack the permission"]
@@ -43,7 +43,7 @@ class DueOwners(NamedTuple):
 
 
 def held_reason(view: ClusterView, topic: Topic, owner: bytes) -> str:
-    """Return why the owner's messages may not be stored now, or "" if they may."""
+    """Return why the owner of scheduled messages may not write to their topic now, or "" if it may."""
     return why_owner_denied(
         view, Owner.FromString(owner), Operation.WRITE, ResourceType.TOPIC, topic.name
     )
@@ -70,7 +70,10 @@ def find_due_owners(
 
 
 def log_hold_changes(topic: Topic, before: dict[bytes, str], due: DueOwners) -> None:
-    """Log each hold that has begun or was lifted since `before`, an earlier `DueOwners.held`."""
+    """Log each owner whose scheduled messages are newly held back for a permission, or released.
+
+    `before` is the value of `DueOwners.held` at the previous call.
+    """
     for owner, reason in due.held.items():
         if before.get(owner) != reason:
             user = Owner.FromString(owner).user

@@ -30,7 +30,7 @@ FORGET_DELAY_MS: Final = 1_000
 CLOCK_JUMP_MS: Final = 1_000
 """The wall clock has jumped if it gains more than this on the monotonic clock."""
 JUMP_HOLD_FRACTION: Final = 0.2
-"""The fraction of REMEMBERED_MS for which no id is forgotten after a jump. That is twice as long as
+"""The fraction of ID_RETENTION_MS for which no id is forgotten after a jump. That is twice as long as
 clients retry by default.
 """
 
@@ -71,7 +71,7 @@ class ScheduleSender:
         self.problem = ""
 
     async def run(self, state: Callable[[], ScheduleStates]) -> None:
-        """Send messages and forget old ids until the schedule is empty."""
+        """Send the topic's due messages, and later forget their ids, until its schedule is empty."""
         while schedule := state().get(self._topic_id):
             self.changed.clear()
             try:
@@ -83,7 +83,11 @@ class ScheduleSender:
                 await asyncio.sleep(RETRY_S)
 
     async def _run_step(self, schedule: TopicSchedule) -> None:
-        """Do the next thing that is due: drop, forget, send a round, begin a round, or sleep."""
+        """Do the next piece of work on the topic's schedule, or sleep until some is due.
+
+        The work is to drop the schedule of a deleted topic, to forget old ids, to send the chosen batch
+        of due messages, or to choose the next batch.
+        """
         topic_id = self._topic_id
         now_ms = self._now_ms()
         ended_ms = next((each.time_ms for each in schedule.ended), inf)
@@ -140,10 +144,10 @@ class ScheduleSender:
         return due
 
     def _keep_ids_for_ms(self, now_ms: int) -> float:
-        """Return how much longer all ids must be kept.
+        """Return how much longer the ids of sent messages must be kept because the clock may have jumped.
 
-        After the clock jumps, ids look old although their calls may still be retried. A new sender
-        cannot rule out such a jump.
+        After a jump forward, ids look old although the calls that made them may still be retried. A new
+        sender cannot rule out such a jump.
         """
         monotonic_ms = asyncio.get_running_loop().time() * 1_000
         before_ms = self._wall_ahead_ms
@@ -155,7 +159,7 @@ class ScheduleSender:
     async def _send_round(
         self, schedule: TopicSchedule, round_: ScheduleRound, now_ms: int
     ) -> None:
-        """Append a round's messages to their partitions, and then commit the round's end."""
+        """Append a batch of due messages to the topic's partitions, and commit that they are sent."""
         batches: dict[int, list[Record]] = {}
         # A round that an earlier coordinator began may be in any partition already.
         is_own = round_.outbox == self._fenced_append

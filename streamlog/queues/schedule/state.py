@@ -92,7 +92,7 @@ class TopicSchedule(NamedTuple):
         return entry
 
     def state_of(self, id_: str) -> pb.ScheduleState:
-        """Return the state that clients see, which is SENDING for a message in the round."""
+        """Return the state of a scheduled message as clients see it, such as PENDING or SENDING."""
         if self.round is not None and id_ in self.round.ids:
             return pb.SCHEDULE_STATE_SENDING
         entry = self.by_id.get(id_)
@@ -108,7 +108,7 @@ _NO_USAGE: Final = ScheduleUsage()
 def _adjusted_usage(
     before: Mapping[str, ScheduleUsage], entries: Iterable[ScheduledMessageEntry], sign: int
 ) -> dict[str, ScheduleUsage]:
-    """Return the holdings with these entries added (`sign` is 1) or removed (-1)."""
+    """Return each user's usage of the schedule after adding (`sign` 1) or removing (-1) these entries."""
     after = dict(before)
     for entry in entries:
         pending, size_bytes, ended = after.pop(entry.user, _NO_USAGE)

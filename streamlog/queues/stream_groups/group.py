@@ -55,7 +55,10 @@ class RunningStreamGroup:
         """The newest attempt of each running call. A lost connection may leave an older one."""
 
     def check_definition(self, after: QueueDefinition) -> None:
-        """Refuse a definition with which the queue would not deliver one stream in its order."""
+        """Raise INVALID_REQUEST if a new definition would break the queue's role as a consumer group.
+
+        The queue must keep delivering exactly one stream, in that stream's order.
+        """
         config = QueueConfig.from_overrides(after.settings)
         before = self._dispatcher.definition
         if after.bindings != before.bindings or config.dead_letter_topic or not allows_runs(config):
@@ -66,7 +69,10 @@ class RunningStreamGroup:
             raise StreamlogError(Reason.INVALID_REQUEST, why)
 
     def problems(self) -> Iterator[str]:
-        """Yield a warning if the oldest pending entry is abandoned, because nothing redelivers it."""
+        """Yield a warning if the oldest pending entry has been idle for a long time.
+
+        Such an entry is never delivered again unless another Redis consumer claims it.
+        """
         for id_ in self.pending.lowest_and_highest()[:1]:
             delivery = self.pending.delivery(id_)
             if (idle_ms := self._now().wall_ms - delivery.until_ms) >= ABANDONED_MS:
@@ -77,9 +83,10 @@ class RunningStreamGroup:
                 )
 
     async def handle_request(self, request: pb.GroupRequest) -> tuple[pb.GroupResponse, bool]:
-        """Handle a request. Return a response with only committed decisions, and whether it committed.
+        """Handle a Redis command on this group, and wait until the state that it saw is committed.
 
-        Without a commit, the caller must confirm that this node still leads.
+        Return the response, and whether the request has made a commit of its own. If it has not, the
+        caller must confirm that this node still leads.
         """
         self._latest_attempts[request.call_id] = request
         try:
@@ -154,7 +161,7 @@ class RunningStreamGroup:
         raise StreamlogError(Reason.INVALID_REQUEST, f"the verb {request.verb} is not known")
 
     def start_after(self, id_: tuple[int, int]) -> None:
-        """Record that the restarted queue must deliver only the entries after this id."""
+        """Record that the group, whose position was reset, delivers only the entries after this id."""
         self._dispatcher.head.group.after.CopyFrom(id_to_proto(id_))
         self._dispatcher.head.group.last_delivered.CopyFrom(id_to_proto(id_))
 

@@ -37,9 +37,9 @@ class _Waiter(QueueReceiver):
 
 
 class NewEntryDelivery:
-    """Delivers the entries that no consumer of one group has got yet.
+    """Delivers the stream entries that a Redis consumer group has not delivered before.
 
-    The caller commits the decisions.
+    The caller commits the resulting changes to the queue.
     """
 
     def __init__(
@@ -102,7 +102,7 @@ class NewEntryDelivery:
             raise StreamlogError(Reason.INVALID_REQUEST, why + " Acknowledge some with XACK.")
 
     def entries_of_call(self, request: GroupRequest) -> list[PendingId]:
-        """Return the entries that the holder got from earlier attempts of this call."""
+        """Return the ids of the entries that earlier attempts of this call gave to the consumer."""
         pending = self._pending
         ids = pending.ids(holder.id) if (holder := pending.holders.get(request.holder)) else ()
         return [each for each in ids if pending.delivery(each).lease == request.call_id]
@@ -110,7 +110,10 @@ class NewEntryDelivery:
     async def take(
         self, request: GroupRequest, readable: range, check_current: Callable[[], None]
     ) -> GroupResponse:
-        """Deliver the next entries. `check_current` raises if nobody waits for this attempt."""
+        """Deliver the group's next entries to the requesting consumer, and mark them as pending.
+
+        The callback `check_current` raises an error if the caller no longer waits for this attempt.
+        """
         queue = self._dispatcher
         page = EntryPage(request.count)
         if request.is_repeated and (ids := self.entries_of_call(request)):

@@ -33,7 +33,7 @@ class EntryPage:
         self._room_bytes = RECEIVE_BYTES_MAX
 
     def room_for(self, size_bytes: int) -> int:
-        """Return how many records of this size fit. The last one may exceed the limit."""
+        """Return how many more records of this size fit. The last one may exceed the byte limit."""
         return min(self.room, 1 + self._room_bytes // max(1, size_bytes))
 
     def add(self, id_: PendingId, record: Record | None = None) -> GroupEntry:

@@ -21,9 +21,10 @@ DELIVERIES_MAX: Final = (1 << 32) - 1
 
 
 class PendingEntryRequests:
-    """Answers the requests about one group's pending entries. The caller commits the decisions.
+    """Lists, redelivers and claims the pending entries of one Redis consumer group.
 
-    Other requests run while a record is read, so each entry is checked again after that.
+    The caller commits the resulting changes. Other requests can run while a record is being read, so
+    each entry is checked again after the read.
     """
 
     def __init__(

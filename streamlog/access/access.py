@@ -49,7 +49,7 @@ _LOG = logging.getLogger(__name__)
 
 
 class Access:
-    """Owns the parts of a node's access control and their background tasks."""
+    """Builds and runs a node's authentication, authorization, quotas and audit log."""
 
     def __init__(
         self,
@@ -61,7 +61,7 @@ class Access:
         ports: AccessPorts,
         on_failure: Callable[[Exception], None],
     ) -> None:
-        """Create and connect the parts. `on_failure` is called if a bug stops a background task."""
+        """Create the components. `on_failure` is called if a bug stops one of their background tasks."""
         config = settings.current
         view = cluster.view
         self._cluster = cluster

@@ -38,7 +38,10 @@ def caller_host(call: IncomingCall) -> str:
 
 
 class AccessAudit:
-    """Formats and aggregates the audit events of a node, and passes them to `write`."""
+    """Writes a node's logins, access denials and administrative changes to the audit log.
+
+    Repeated logins and denials are aggregated per minute. The callback `write` outputs each event.
+    """
 
     def __init__(
         self, node_id: int, clock: Clock, write: Callable[[Mapping[str, object]], None] | None
@@ -55,7 +58,7 @@ class AccessAudit:
         )
 
     def record_refusal(self, event: str, call: IncomingCall, principal: str, reason: str) -> None:
-        """Record a refusal. `reason` may contain details that the caller does not receive."""
+        """Record a failed login or a denied call. `reason` may have details hidden from the client."""
         if self._write_unless_repeated(event, call, principal, method=call.method, reason=reason):
             _LOG.warning(
                 "access_refused",
@@ -70,7 +73,7 @@ class AccessAudit:
     def record_change(
         self, call: IncomingCall, request: Message | Mapping[str, object], outcome: str
     ) -> None:
-        """Record the outcome of a call that changes something, unless it was a dry run."""
+        """Record an administrative request and its outcome, unless the request was only a dry run."""
         if self._sink is not None and not any(
             getattr(request, preview, False) for preview in ("validate_only", "dry_run")
         ):
@@ -78,7 +81,7 @@ class AccessAudit:
             self._write("change", fields, request=_to_redacted_json(request), outcome=outcome)
 
     def flush(self) -> None:
-        """Write the counts of repeated events, and start a new interval."""
+        """Write how often each login or denial was repeated since the last flush, and start over."""
         repeats = self._repeats
         self._repeats = {}
         for (event, _), counts in repeats.items():
@@ -118,10 +121,10 @@ def _event_fields(call: IncomingCall, **values: str) -> _Fields:
 
 
 def _to_redacted_json(value: Any, field: Any = None) -> object:
-    """Return a request as JSON of bounded size, without secrets.
+    """Convert a request to a JSON value of bounded size for the audit log, without its secrets.
 
-    The cluster's own secrets are all in fields of bytes. Text may hold URLs with passwords, and a
-    label may be named like a secret.
+    Fields of type bytes are left out, because all of the cluster's own secrets have that type.
+    Passwords in URLs are redacted, and so are map values whose key looks like the name of a secret.
     """
     match value:
         case Message():

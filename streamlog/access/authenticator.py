@@ -66,12 +66,15 @@ class AuthenticatedUser:
 
     @property
     def given_roles(self) -> tuple[str, ...]:
-        """The roles that the OpenID provider assigned."""
+        """The roles in the user's JWT from an OpenID provider, or () for other kinds of login."""
         return self.credential.roles if isinstance(self.credential, JwtClaims) else ()
 
 
 class Authenticator:
-    """Verifies callers' credentials. It audits each refusal and raises it as StreamlogError."""
+    """Verifies a caller's session token, API key, signature, JWT or client certificate.
+
+    Each failure is written to the audit log, and raised as StreamlogError.
+    """
 
     def __init__(
         self,
@@ -103,9 +106,9 @@ class Authenticator:
             )
 
     async def identify(self, call: IncomingCall) -> AuthenticatedUser:
-        """Authenticate the caller.
+        """Authenticate a call by its bearer token, or by its client certificate if it has no token.
 
-        A token overrides a certificate. An invalid token is refused even with a valid certificate.
+        An invalid token is refused even if the certificate is valid.
         """
         if not has_credentials(call):
             raise self.audited_refusal(
@@ -128,10 +131,10 @@ class Authenticator:
     def identify_signer(
         self, call: IncomingCall, signature: SharedAccessSignature
     ) -> AuthenticatedUser:
-        """Authenticate by a shared access signature.
+        """Authenticate a Service Bus client by a shared access signature made with an API key.
 
-        The identity lasts as long as the key. The caller must enforce the signature's resource, and
-        must stop using the identity when the signature expires.
+        The returned identity stays valid as long as that key does. So the caller must itself enforce the
+        signature's resource scope, and must stop using the identity when the signature expires.
         """
         self.check_ready()
         if (key := self._view.policy.api_keys.get(signature.key_id)) is None:
@@ -191,7 +194,7 @@ class Authenticator:
                     )
 
     def credential_of(self, user: str, mechanism: str) -> ScramCredential | None:
-        """Return the user's stored credential for this mechanism, if there is one."""
+        """Return the user's stored password hash for this SCRAM mechanism, or None."""
         known = self._view.policy.users.get(user)
         for credential in known.credentials if known else ():
             if credential.mechanism == mechanism:

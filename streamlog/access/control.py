@@ -52,7 +52,10 @@ RECEIVE_METHOD: Final = "/streamlog.v1.QueueService/Receive"
 
 
 class AccessControl:
-    """Applies the access rules to a node's services, and ends the streams of revoked users."""
+    """Adds authentication, ACL checks, quotas and auditing to a node's gRPC services.
+
+    It also ends open streams whose user has lost its login or its permissions.
+    """
 
     def __init__(
         self,
@@ -73,7 +76,10 @@ class AccessControl:
         view.on_policy_changed(partial(self.check_streams, rights=True))
 
     def wrap_service(self, service: Service) -> Service:
-        """Return the service with its rules applied. Raises if a method has no rule."""
+        """Return a copy of the service whose methods enforce their access rules.
+
+        A method without a rule in RULES is a programming error, and raises.
+        """
         rules = RULES.get(service.name, {})
         unary = dict(service.unary)
         streams = dict(service.streams)
@@ -117,7 +123,10 @@ class AccessControl:
     async def _authenticate(
         self, rule: AccessRule, call: IncomingCall
     ) -> tuple[IncomingCall, UserPermit]:
-        """Authenticate a call, and return it with its principal and permit. Raises StreamlogError."""
+        """Authenticate a call, and return a copy of it with the user filled in, and the user's permit.
+
+        The permit checks that user's ACLs. Raises StreamlogError.
+        """
         if isinstance(call.permit, UserPermit):  # It is part of a call of a `LoginSession`.
             identity = call.permit.identity
             self._authenticator.verify(call, identity)
@@ -135,9 +144,9 @@ class AccessControl:
     async def _wait_for_quota(
         self, rule: AccessRule, call: IncomingCall, user: str, size_bytes: int
     ) -> None:
-        """Wait briefly until the user's quotas allow the call. Raises QUOTA_EXCEEDED.
+        """Wait briefly until the user's quotas allow the call, and charge it. Raises QUOTA_EXCEEDED.
 
-        `call` is the original call, and not the one that `_authenticate` returns.
+        Pass the call as it arrived, and not the copy that `_authenticate` returns.
         """
         quotas = self._quotas
         if call.method in KEEP_ALIVE_METHODS:
@@ -155,7 +164,10 @@ class AccessControl:
             await quotas.take_or_refuse(user, rule.quota_kind, amounts[rule.quota_kind])
 
     async def _wait_for_quota_in_poll(self, permit: UserPermit, poll: ReceiveRequest) -> bool:
-        """Wait for the quotas, and shorten the long poll by that time. Return False if it is used up."""
+        """Wait until the user's quotas allow a long-polling Receive, and reduce its `wait_ms` to match.
+
+        Return False if the poll's whole time passed before the quotas allowed it.
+        """
         now_s = asyncio.get_running_loop().time
         end_s = now_s() + poll.wait_ms / 1_000
         try:
@@ -247,7 +259,10 @@ class AccessControl:
 
 
 class _UserStream:
-    """A `ServerStream` that checks and throttles each message, and ends on a revocation."""
+    """Wraps a logged-in user's gRPC stream, to check permissions and apply quotas to each message.
+
+    It ends the stream if the user's login or permission is revoked.
+    """
 
     def __init__(
         self,
@@ -305,7 +320,7 @@ class _UserStream:
 
 
 def _parse_if_long_poll(call: IncomingCall, request: bytes) -> ReceiveRequest | None:
-    """Return the request if it is a valid Receive that may wait for messages."""
+    """Parse the request if it is a QueueService.Receive with a valid, nonzero wait. Else return None."""
     if call.method != RECEIVE_METHOD:
         return None
     poll = decode_request(ReceiveRequest, request)
@@ -318,6 +333,6 @@ def _parse_request(call: IncomingCall, request: bytes) -> Message:
 
 @cache
 def request_class(method: str) -> type[Message]:
-    """Return the request type of a method that is named like "/package.Service/Method"."""
+    """Return the protobuf request class of a gRPC method, given as "/package.Service/Method"."""
     found = descriptor_pool.Default().FindMethodByName(method[1:].replace("/", "."))
     return message_factory.GetMessageClass(found.input_type)

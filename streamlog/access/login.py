@@ -55,7 +55,7 @@ NONCE_BYTES: Final = 24
 
 @dataclass(frozen=True, slots=True)
 class ScramChallenge:
-    """A SCRAM exchange that waits for the client's proof."""
+    """The state of a SCRAM login between the node's challenge and the client's proof."""
 
     scram: ScramServer
     credential: ScramCredential
@@ -64,7 +64,10 @@ class ScramChallenge:
 
 
 class LoginService:
-    """Runs the logins of a node. Each step audits a refusal and raises it as StreamlogError."""
+    """Handles SCRAM, password and token logins for all protocols, and limits how many run at once.
+
+    Each failed login is written to the audit log, and raised as StreamlogError.
+    """
 
     def __init__(
         self,
@@ -110,7 +113,10 @@ class LoginService:
 
     @asynccontextmanager
     async def wait_for_slot(self, call: IncomingCall) -> AsyncIterator[None]:
-        """Wait for a login slot and occupy it, for protocols that cannot ask a client to retry."""
+        """Wait until the limits on concurrent logins allow another, and hold that slot in a `with` block.
+
+        This is for protocols that cannot tell a client to retry later.
+        """
         address = caller_host(call)
         has_turn = False
         self._queued_logins[key := (call.listener, call.peer)] += 1
@@ -135,14 +141,20 @@ class LoginService:
                 self._failures_by_address.pop(address, None)
 
     def is_queued(self, call: IncomingCall) -> bool:
-        """Return whether a connection's login waits for the node, and is not from a guessing address."""
+        """Return whether a connection's login is in `wait_for_slot`, so that the delay is the node's.
+
+        Return False for an address with FAILURES_IN_A_ROW_MAX failures, which may be guessing passwords.
+        """
         return (call.listener, call.peer) in self._queued_logins and (
             self._failures_by_address.get(caller_host(call), 0) < FAILURES_IN_A_ROW_MAX
         )
 
     @contextmanager
     def occupy_slot(self, call: IncomingCall) -> Iterator[None]:
-        """Occupy a login slot, or raise OVERLOADED. Credentials may be checked only while one is held."""
+        """Count a login against the limits on concurrent logins for a `with` block, or raise OVERLOADED.
+
+        Credentials may be checked only inside such a block.
+        """
         if self._has_no_free_slot(address := caller_host(call)):
             why = f"too many logins at a time: {LOGINS_PER_ADDRESS_MAX} per address, {LOGINS_MAX} in total"
             self._audit.record_refusal("login_refused", call, "", why)
@@ -160,7 +172,7 @@ class LoginService:
     def start_scram(
         self, call: IncomingCall, mechanism: str, client_first: bytes
     ) -> ScramChallenge:
-        """Perform the first step of SCRAM."""
+        """Answer a client's first SCRAM message with a challenge, even if its user does not exist."""
         try:
             scram = ScramServer(client_first)
         except ScramFailed as error:
@@ -172,7 +184,7 @@ class LoginService:
     async def finish_scram(
         self, call: IncomingCall, challenge: ScramChallenge, client_final: bytes
     ) -> tuple[AuthenticatedUser, bytes]:
-        """Perform the second step of SCRAM, and return the user and the server-final-message."""
+        """Verify the client's SCRAM proof, and return the user and the node's final SCRAM message."""
         user = challenge.scram.user
         credential = challenge.credential
         try:
@@ -198,13 +210,16 @@ class LoginService:
         return self._verify_and_audit(call, AuthenticatedUser(user, "PLAIN", stored))
 
     async def log_in_by_token(self, call: IncomingCall, token: str) -> AuthenticatedUser:
-        """Log in a client that sends its token once instead of with every call."""
+        """Log in with an API key, JWT or session token that a client sends once for its connection."""
         return await self._authenticator.identify(replace(call, authorization=f"Bearer {token}"))
 
     def log_in_by_signature(
         self, call: IncomingCall, signature: SharedAccessSignature
     ) -> AuthenticatedUser:
-        """Log in a Service Bus client. `Authenticator.identify_signer` lists the caller's checks."""
+        """Log in a Service Bus client by its shared access signature.
+
+        The caller must enforce the signature's resource scope and its expiry time.
+        """
         return self._authenticator.identify_signer(call, signature)
 
     def _has_no_free_slot(self, address: str) -> bool:

@@ -21,7 +21,10 @@ from streamlog.queues.v1.owner_pb2 import Owner
 
 
 def owner_of(call: IncomingCall) -> Owner | None:
-    """Return the user who makes the call, or None for a node or a caller who has not logged in."""
+    """Return the calling user as an `Owner`, to be stored with work that later runs on its behalf.
+
+    Return None if the caller is a node, or has not logged in.
+    """
     if not isinstance(call.permit, UserPermit):
         return None
     identity = call.permit.identity
@@ -35,9 +38,10 @@ def why_owner_denied(
     resource_type: ResourceType,
     name: str,
 ) -> str:
-    """Return why the owner may not perform the operation now, or "" if it may.
+    """Check the ACLs of the user on whose behalf background work runs, such as dead-lettering.
 
-    Work without an owner is always allowed. It was set up without a login, or by an older release.
+    Return why that user may not perform the operation now, or "" if it may. Work without an owner is
+    always allowed, because it was set up without a login, or by an older release.
     """
     if owner is None or not owner.user:
         return ""

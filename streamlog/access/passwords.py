@@ -36,7 +36,10 @@ class _PasswordCheck:
 
 
 class PasswordChecker:
-    """Hashes one password at a time, so that unauthenticated callers cannot occupy the worker."""
+    """Verifies plain passwords against their stored hashes, and caches the correct ones.
+
+    It hashes only one password at a time, so unauthenticated callers cannot occupy the node's worker.
+    """
 
     def __init__(self, random: Random, worker: ComputeWorker, tasks: TaskOwner) -> None:
         self._random = random
@@ -48,7 +51,10 @@ class PasswordChecker:
         self._is_running = False
 
     async def check(self, stored: ScramCredential, password: str) -> tuple[bool, float]:
-        """Return whether the password is right, and the loop's time at which its check began."""
+        """Return whether the password is correct, and the event loop time at which its check began.
+
+        The caller uses that time to make every failed login take equally long.
+        """
         signed = f"{stored.stored_key.hex()}:{password}".encode()
         mac = hashlib.blake2b(signed, key=self._mac_key, digest_size=32).digest()
         check = _PasswordCheck(stored, password, mac, asyncio.get_running_loop().create_future())

@@ -31,7 +31,10 @@ NAME_CHARACTERS_MAX: Final = 255
 
 
 class UserPermit(Permit):
-    """The permissions of one user's call. It audits each denial and raises it as StreamlogError."""
+    """Checks one call of a logged-in user against the ACLs.
+
+    Each denial is written to the audit log, and raised as StreamlogError.
+    """
 
     def __init__(
         self,
@@ -86,21 +89,24 @@ class UserPermit(Permit):
         await self._quotas.take(self.identity.user, QuotaKind.FETCH, 0)
 
     def check_request(self, request: object) -> None:
-        """Raise unless the user has every permission that the rule requires for this request."""
+        """Raise PERMISSION_DENIED unless the user may use every resource that the request names.
+
+        The method's `AccessRule` says which fields name resources, and which permission each needs.
+        """
         for right in self._rule.permissions:
             if resources := _resources_needing(right, request):
                 self.check(right, resources)
                 self._resources_by_right[right] = resources
 
     def check_again(self) -> None:
-        """Recheck the call against the current policy, and raise if it must end."""
+        """Repeat the call's permission checks with the current ACLs, and raise if one now fails."""
         for right, resources in self._resources_by_right.items():
             self.check(right, resources)
         if self._on_policy_changed is not None:
             self._on_policy_changed()
 
     def audit_denial(self, denial: StreamlogError) -> None:
-        """Record a denial that another node has decided for this call."""
+        """Write a denial to this node's audit log, after another node refused the forwarded call."""
         principal = USER_PREFIX + self.identity.user
         why = denial.message.removeprefix(f"{principal} ")
         self._audit.record_refusal("access_denied", self._call, principal, why)
@@ -173,13 +179,16 @@ class UserPermit(Permit):
 
 
 def require_permission(call: IncomingCall, right: RequiredPermission, name: str) -> None:
-    """Raise PERMISSION_DENIED unless the caller has a permission that only some requests need."""
+    """Raise PERMISSION_DENIED unless the caller has the permission `right` on the resource `name`.
+
+    Handlers call this for permissions that only some requests need, which their access rule cannot list.
+    """
     if isinstance(call.permit, UserPermit):
         call.permit.check(right, (name,))
 
 
 def _resources_needing(right: RequiredPermission, request: object) -> list[str | int]:
-    """Return the distinct resources of the request that need this permission."""
+    """Return the distinct resource names or topic ids in a request on which `right` must be checked."""
     if not right.field:
         return [ANY]
     values: list[Any] = [request]

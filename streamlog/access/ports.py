@@ -25,20 +25,23 @@ class JwtClaims:
 
 
 class TokenRefused(Exception):
-    """The token is invalid. The message is for operators and contains no part of the token."""
+    """A JWT is invalid. The message is for operators, and contains no part of the token."""
 
 
 class TokenExpired(TokenRefused):
-    """The token has expired, so its client should get a new one."""
+    """A JWT has expired, so the client should get a new one."""
 
 
 class KeysUnavailable(Exception):
-    """The provider's keys are unknown, so no token can be verified."""
+    """The node does not have the OpenID provider's signing keys, so it cannot verify any JWT."""
 
 
 @dataclass(frozen=True, slots=True)
 class AccessPorts:
-    """The external parts of access control. Each is absent unless the settings enable it."""
+    """What access control needs from outside: an audit log, a JWT verifier and the admin's password.
+
+    Each is absent unless the node's settings enable it.
+    """
 
     audit: Callable[[Mapping[str, object]], None] | None = None
     """Writes an event that is serializable as JSON. It never blocks or raises."""

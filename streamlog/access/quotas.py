@@ -51,7 +51,7 @@ member commits before it gives up a partition, so OffsetCommit is among them.
 
 @dataclass(slots=True)
 class _TokenBucket:
-    """The token bucket of one user and one rate. Its tokens are negative while the user is in debt."""
+    """The token bucket for one quota of one user. `tokens` is negative while the user is over quota."""
 
     tokens: float
     refilled_at_ms: float
@@ -71,9 +71,10 @@ class _TokenBucket:
 
 
 class QuotaLinePosition:
-    """A position in the waiting line for a quota.
+    """A caller's place in the queue for a user's rate limit.
 
-    Its turn comes when the quota's rate has covered everything that was charged before it.
+    The caller may proceed once enough time has passed to pay, at the quota's rate, for everything that
+    was charged before it took this place. Later charges do not delay it.
     """
 
     def __init__(self, bucket: _TokenBucket, rate: Callable[[], int], clock: Clock) -> None:
@@ -83,7 +84,7 @@ class QuotaLinePosition:
         self._charged_before = bucket.total_charged
 
     def debt_ahead(self) -> float:
-        """Return how many bytes or calls that were charged before this position are not covered yet."""
+        """Return how many of the bytes or calls charged before this position are still over the quota."""
         if not (rate := self._rate()):
             return 0
         charged_later = self._bucket.total_charged - self._charged_before
@@ -95,7 +96,7 @@ class QuotaLinePosition:
 
 
 class Quotas:
-    """The quotas of all users at one node."""
+    """Enforces all users' rate limits on this node, with a token bucket per user and kind of quota."""
 
     def __init__(self, view: ClusterView, clock: Clock) -> None:
         self._view = view
@@ -109,7 +110,7 @@ class Quotas:
         return self._view.policy.quota_of(user) is not None
 
     async def take(self, user: str, usage: QuotaKind, amount: int) -> None:
-        """Wait until the user's quota is out of debt, and then charge the amount."""
+        """Wait until the user's earlier usage is within its quota, and then charge `amount` to it."""
         if not self.rate(user, usage):
             return
         bucket = self._bucket(user, usage)
@@ -125,7 +126,7 @@ class Quotas:
             bucket.waiter_count -= 1
 
     def try_take(self, user: str, usage: QuotaKind, amount: int) -> bool:
-        """Charge the amount if the user need not wait, and return whether it was charged."""
+        """Charge `amount` to the user's quota and return True, or return False if it must wait first."""
         if rate := self.rate(user, usage):
             bucket = self._bucket(user, usage)
             if bucket.waiter_count or bucket.refill(rate, self._clock.monotonic_ms()) < 0:
@@ -134,7 +135,7 @@ class Quotas:
         return True
 
     async def take_or_refuse(self, user: str, usage: QuotaKind, amount: int) -> None:
-        """Charge the amount after waiting at most CALL_WAIT_MS. Raises QUOTA_EXCEEDED."""
+        """Do as `take` does, but raise QUOTA_EXCEEDED instead of waiting more than CALL_WAIT_MS_MAX."""
         try:
             async with asyncio.timeout(CALL_WAIT_MS_MAX / 1_000):
                 await self.take(user, usage, amount)
@@ -142,7 +143,7 @@ class Quotas:
             raise self.exceeded_error(user, usage) from None
 
     def exceeded_error(self, user: str, usage: QuotaKind) -> StreamlogError:
-        """Return the error for a call that cannot wait for this quota any longer."""
+        """Return the QUOTA_EXCEEDED error for a user's call, which names the quota and its rate."""
         return StreamlogError(
             Reason.QUOTA_EXCEEDED,
             f"{user} is over its quota: {usage.value} is {self.rate(user, usage)}",
@@ -151,12 +152,12 @@ class Quotas:
         )
 
     def end_of_line(self, user: str, usage: QuotaKind) -> QuotaLinePosition:
-        """Return the position in the line behind everything that the user has been charged so far."""
+        """Return a place in the quota's queue, behind everything that the user was charged so far."""
         rate = partial(self.rate, user, usage)
         return QuotaLinePosition(self._bucket(user, usage), rate, self._clock)
 
     def charge(self, user: str, usage: QuotaKind, amount: int) -> None:
-        """Charge the amount without waiting. The user's next call waits for any debt."""
+        """Charge `amount` to the user's quota at once. Any excess delays the user's next call."""
         if rate := self.rate(user, usage):
             bucket = self._bucket(user, usage)
             bucket.refill(rate, self._clock.monotonic_ms())
@@ -182,7 +183,7 @@ class Quotas:
 
 
 class UserQuotas:
-    """The quotas of one user, for a connection that decides by itself when to wait."""
+    """The methods of `Quotas` for one user, for a Kafka connection that does its own waiting."""
 
     def __init__(self, quotas: Quotas, user: str) -> None:
         self.user = user
@@ -193,5 +194,5 @@ class UserQuotas:
         self.exceeded_error = partial(quotas.exceeded_error, user)
 
     def count_pause(self, usage: QuotaKind, pause_ms: int) -> None:
-        """Add a pause that a client was asked to make to the node's metrics."""
+        """Add the throttle time that a client was told to wait to the node's throttling metrics."""
         self._throttled_ms[usage] += pause_ms

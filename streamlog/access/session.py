@@ -21,7 +21,10 @@ from streamlog.model.access.rules import AccessRule
 
 
 class LoginSession:
-    """The login state of one connection. Refusals are audited and raised as StreamlogError."""
+    """Remembers the user of a connection that logs in once, as Kafka and AMQP connections do.
+
+    Failed logins and denials are written to the audit log, and raised as StreamlogError.
+    """
 
     def __init__(
         self,
@@ -56,7 +59,10 @@ class LoginSession:
         return self._identity.user if self._identity else ""
 
     def record_login(self, call: IncomingCall, identity: AuthenticatedUser) -> None:
-        """Record a login or a reauthentication. A login overrides a certificate not yet used."""
+        """Set the connection's user after a login or a reauthentication. The user must never change.
+
+        A client certificate determines the user only if a request arrives before any such login.
+        """
         if self._identity is not None and self._identity.user != identity.user:
             why = f"the connection already belongs to {self._identity.user}"
             raise self._authenticator.audited_refusal(call, why, identity.user)
@@ -65,7 +71,10 @@ class LoginSession:
             self._call_by_method = {}
 
     async def authenticate_if_needed(self, method: str) -> None:
-        """Authenticate by certificate if there was no login. Call this before reading a request."""
+        """Authenticate the connection by its client certificate, if it has not logged in otherwise.
+
+        Call this before reading a request. It raises if a login is required and there is no certificate.
+        """
         may_have_user = self._is_login_required or (
             self._is_authentication_on and has_credentials(self._connection)
         )
@@ -89,16 +98,19 @@ class LoginSession:
         return UserQuotas(self._quotas, self._identity.user)
 
     def audit_change(self, call: IncomingCall, request: Mapping[str, object], outcome: str) -> None:
-        """Audit a change that was made without a native method, which would have audited it."""
+        """Write an administrative change to the audit log, for a handler that bypasses the gRPC API.
+
+        Changes that go through the gRPC API are audited there.
+        """
         self._audit.record_change(call, request, outcome)
 
     def audit_refusal(self, event: str, method: str, why: str) -> None:
-        """Audit a refusal that comes from the protocol's own rules."""
+        """Audit a denial that the protocol itself decided, such as an expired Service Bus signature."""
         call = replace(self._connection, method=method)
         self._audit.record_refusal(event, call, self.user and USER_PREFIX + self.user, why)
 
     def call_for_method(self, method: str, rule: AccessRule, client_id: str) -> IncomingCall:
-        """Return the `IncomingCall` for a handler, with the user's principal and permit."""
+        """Return the `IncomingCall` to pass to a request's handler, with the user and its permissions."""
         call = self._call_by_method.get(method)
         if call is None or call.client_id != client_id:
             call = replace(self._connection, method=method, client_id=client_id)

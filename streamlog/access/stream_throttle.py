@@ -27,7 +27,7 @@ REPORT_INTERVAL_MS: Final = 500
 
 
 class StreamThrottle:
-    """Delays the messages of one stream. It never refuses one."""
+    """Applies a user's quotas to one gRPC stream by delaying its messages. It never rejects one."""
 
     def __init__(self, stream: ServerStream, user: str, usage: QuotaKind, quotas: Quotas) -> None:
         self._stream = stream
@@ -40,7 +40,7 @@ class StreamThrottle:
         """Serializes sends, because the handler sends from another task and gRPC allows only one."""
 
     async def admit(self, request: bytes) -> None:
-        """Wait until a request that has arrived may be handled."""
+        """Wait until the user's quotas allow a received request to be handled, and charge it."""
         if (
             self._usage is QuotaKind.CALL
             or self._is_consume
@@ -65,7 +65,7 @@ class StreamThrottle:
             await self._wait_for_quota(QuotaKind.FETCH, len(response))
 
     async def send(self, response: bytes) -> None:
-        """Send a response, after any throttling report that is being sent."""
+        """Send a response, without overlapping a message that tells the client that it is throttled."""
         async with self._send_lock:
             await self._stream.send(response)
 

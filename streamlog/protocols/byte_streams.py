@@ -22,7 +22,10 @@ LINGER_S: Final = 5.0
 async def serve_byte_stream(
     handler: Callable[[ByteStream], Awaitable[None]], stream: ServerStream
 ) -> None:
-    """Run a handler of byte streams as the handler of a service's stream."""
+    """Run a handler that expects a `ByteStream`, such as a TCP connection.
+
+    If the stream carries separate messages instead, as in the simulator, it is wrapped as a `ByteStream`.
+    """
     if isinstance(stream, ByteStream):
         await handler(stream)
         return
@@ -40,7 +43,7 @@ async def serve_byte_stream(
 
 
 class _MessageByteStream:
-    """Implements `ByteStream` on a stream of messages."""
+    """Presents a stream of separate messages, such as the simulator's, as a continuous `ByteStream`."""
 
     def __init__(self, stream: ServerStream) -> None:
         self._stream = stream
@@ -71,7 +74,10 @@ class _MessageByteStream:
         return len(self.buffer) >= size
 
     async def receive_all(self) -> None:
-        """Receive in a separate task, because a cancelled `receive` would abandon the stream."""
+        """Append incoming messages to `buffer` until the stream ends.
+
+        This runs as its own task, because cancelling a `receive` would abandon the whole stream.
+        """
         with suppress(CallFailed):
             while (piece := await self._stream.receive()) is not None:
                 self.buffer += piece

@@ -25,9 +25,10 @@ CONNECTIONS_BEFORE_LOGIN_MAX: Final = 1_000
 At the limit, a new connection replaces the oldest one of the address that has the most.
 """
 QUEUED_LOGINS_MAX: Final = 16_384
-"""The most connections, beyond BEFORE_LOGIN_MAX, that may wait for the node to check their credentials.
+"""The most connections that may wait for the node to check their credentials.
 
-Their wait does not count toward handshake.timeout.ms.
+They are in addition to CONNECTIONS_BEFORE_LOGIN_MAX. Their wait does not count toward
+handshake.timeout.ms.
 """
 CHECKS_PER_TURN: Final = 500
 """The most connections that a sweep checks before it lets other tasks run."""
@@ -40,7 +41,7 @@ class TrackedConnection(Protocol):
 
     @property
     def must_log_in(self) -> bool:
-        """Whether the client has yet to complete a login that it needs."""
+        """Whether a login is required and the client has not completed it yet."""
         ...
 
     def verify_login(self) -> None:
@@ -52,17 +53,20 @@ class TrackedConnection(Protocol):
         ...
 
     def close(self, why: StreamlogError) -> None:
-        """Begin to close the connection. This may be called again before it has ended."""
+        """Begin to close the connection. It is safe to call this again while it is closing."""
         ...
 
 
 class ConnectionTracker:
-    """The open connections of one protocol on one node."""
+    """Tracks one protocol's open connections on a node, and enforces their login limits and timeouts."""
 
     def __init__(
         self, settings: LiveSettings, clock: Clock, is_queued: Callable[[IncomingCall], bool]
     ) -> None:
-        """Create the tracker. `is_queued` says whether a connection's login is waiting for the node."""
+        """Create the tracker.
+
+        `is_queued` returns whether a connection is waiting for the node to check its credentials.
+        """
         self._settings = settings
         self._clock = clock
         self._is_login_queued = is_queued
@@ -76,7 +80,7 @@ class ConnectionTracker:
 
     @contextmanager
     def tracking(self, connection: TrackedConnection) -> Iterator[None]:
-        """Apply the limits to a connection until the block ends."""
+        """Track a connection, with its timeouts and login limits, for the duration of a `with` block."""
         self._login_wait_since_ms[connection] = self._clock.monotonic_ms()
         if connection.must_log_in:
             self._evict_if_at_limit()
@@ -111,7 +115,10 @@ class ConnectionTracker:
         return not self._is_stopping and self._log_limit.allows(caller_host(call), reason)
 
     def _update_login_stage(self, connection: TrackedConnection) -> None:
-        """Stop counting a connection toward BEFORE_LOGIN_MAX if it has logged in or is queued."""
+        """Stop counting a connection toward the limit on connections without a login, if possible.
+
+        That is possible once the client has logged in, or waits for the node to check its credentials.
+        """
         if not connection.must_log_in:
             self._before_login.pop(connection, None)
             self._queued_logins.pop(connection, None)
@@ -123,7 +130,7 @@ class ConnectionTracker:
             self._login_wait_since_ms[connection] = self._clock.monotonic_ms()
 
     def _evict_if_at_limit(self) -> None:
-        """Close a connection that has not logged in, if their number has reached BEFORE_LOGIN_MAX."""
+        """Close one connection without a login, if there are CONNECTIONS_BEFORE_LOGIN_MAX of them."""
         if len(self._before_login) >= CONNECTIONS_BEFORE_LOGIN_MAX:
             for connection in list(self._before_login):
                 self._update_login_stage(connection)

@@ -9,13 +9,14 @@ from streamlog.model.shares import ANONYMOUS, SharedLimit
 
 
 class ByteBudget:
-    """A limit on the bytes held at a time, divided among users as `streamlog.model.shares` describes.
+    """A semaphore that counts bytes of memory, and is shared fairly among users.
 
-    The callers of one user are served in the order in which they came, and waiting users take turns.
-    A user may overtake the user whose turn it is only if it holds less, so nobody starves.
+    `streamlog.model.shares` describes each user's share. The calls of one user are served in order, and
+    waiting users take turns. A user may skip ahead of the next one only if it holds fewer bytes than
+    that user, so nobody starves.
 
-    Invariant: `used` stays within the limit and its reserve. The exceptions are `overdraw`, and a
-    request larger than the limit, which is let through when nothing else is held.
+    Invariant: `used` stays within the limit plus the reserve for other users. The exceptions are
+    `overdraw`, and a request larger than the limit, which is granted when nothing else is held.
     """
 
     def __init__(self, limit: int) -> None:
@@ -27,7 +28,7 @@ class ByteBudget:
 
     @property
     def limit(self) -> int:
-        """The number of bytes that one user can hold."""
+        """The configured limit, which is also the most bytes that a single user can hold."""
         return self._shares.limit
 
     @property
@@ -47,7 +48,7 @@ class ByteBudget:
         return self._has_room(size, user)
 
     async def take(self, size: int, user: str = ANONYMOUS) -> None:
-        """Take `size` bytes, waiting until they fit. Cancelling takes nothing."""
+        """Reserve `size` bytes, waiting until they are available. A cancelled call reserves nothing."""
         shares = self._shares
         if (not self._waiters and shares.used + size <= shares.limit) or self.fits(size, user):
             shares.take(user, size)
@@ -65,7 +66,7 @@ class ByteBudget:
             raise
 
     def overdraw(self, size: int, user: str = ANONYMOUS) -> None:
-        """Count bytes that are held already, whether they fit or not."""
+        """Reserve bytes at once, even beyond the limit, for memory that is already in use."""
         self._shares.take(user, size)
 
     def set_limit(self, limit: int) -> None:
@@ -87,7 +88,11 @@ class ByteBudget:
         return shares.available_to(user) >= max(size, 1)
 
     def _may_go_next(self, user: str) -> bool:
-        """Return whether it is the user's turn, or the user may overtake. There must be waiters."""
+        """Return whether this user may be served ahead of the other waiting users.
+
+        That is so if the user is first in line, or holds fewer bytes than the user who is. Call this only
+        while somebody is waiting.
+        """
         first = next(iter(self._waiters))
         return user == first or self._shares.held_by(user) < self._shares.held_by(first)
 
@@ -105,7 +110,7 @@ class ByteBudget:
                     self._waiters[user] = queue
 
     def _next_user(self) -> str | None:
-        """Return a user whose first waiting call can be served or was cancelled."""
+        """Return a user whose oldest waiting `take` can now be granted or was cancelled, or None."""
         for user, queue in self._waiters.items():
             size, waiter = queue[0]
             if waiter.done() or (self._may_go_next(user) and self._has_room(size, user)):

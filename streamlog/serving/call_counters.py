@@ -11,7 +11,7 @@ from streamlog.model.errors import StreamlogError
 
 @dataclass(slots=True)
 class MethodCounters:
-    """The call counts and durations of one method."""
+    """The number and total duration of the calls to one API method, for the node's metrics."""
 
     begun_calls: int = 0
     open_calls: int = 0
@@ -22,7 +22,10 @@ class MethodCounters:
 
 
 class CountedCall:
-    """Counts one call as open, from its creation until `end`. It is also a context manager."""
+    """Records one API call in the metrics: as in progress when created, and as finished at `end`.
+
+    As a context manager, it calls `end` on exit.
+    """
 
     __slots__ = ("_began_ms", "_clock", "_count_refusal", "_counters", "_name")
 
@@ -42,7 +45,7 @@ class CountedCall:
         self._began_ms = clock.monotonic_ms()
 
     def end(self, error: BaseException | None = None) -> None:
-        """Count the call as ended, and as refused if the error is a StreamlogError."""
+        """Record the call's end and duration. A StreamlogError is also counted, by its reason."""
         counters = self._counters
         counters.open_calls -= 1
         counters.ended_calls += 1

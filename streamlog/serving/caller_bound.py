@@ -15,9 +15,10 @@ from streamlog.model.shares import ANONYMOUS
 
 
 class CallerBoundService:
-    """The base class of a service whose answers depend on the caller.
+    """The base class of a service whose responses depend on the caller's listener and permissions.
 
-    A new instance answers for the first listener, with all permissions.
+    `for_call` returns a copy for one caller. The original instance uses the default listener for clients,
+    and has all permissions.
     """
 
     listener = CLIENTS_LISTENER
@@ -25,7 +26,7 @@ class CallerBoundService:
     user = ANONYMOUS
 
     def for_listener(self, listener: str) -> Self:
-        """Return the same service for callers on this listener."""
+        """Return a version of this service that reports the nodes' addresses on the given listener."""
         if listener == self.listener:
             return self
         other = copy(self)

@@ -70,9 +70,10 @@ def to_streamlog_error(error: BaseException) -> StreamlogError:
 
 
 def _group_error_metadata(error: GroupError) -> dict[str, str]:
-    """Return the error's metadata, with the invalid value and the allowed range.
+    """Return a consumer group error's details as metadata, such as an invalid value and its range.
 
-    The first affected partitions are listed as "topic_id/partition", separated by commas.
+    Up to PARTITIONS_NAMED_MAX affected partitions are listed as "topic_id/partition", separated by
+    commas.
     """
     values = dict(error.values)
     if error.partitions:
@@ -82,7 +83,7 @@ def _group_error_metadata(error: GroupError) -> dict[str, str]:
 
 
 def to_proto(error: StreamlogError) -> error_pb2.Error:
-    """Convert an error for a response within a stream."""
+    """Convert a StreamlogError to a protobuf `Error`, for a response that reports it in a field."""
     info = error.reason.info
     return error_pb2.Error(
         code=info.code,

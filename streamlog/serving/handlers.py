@@ -20,27 +20,27 @@ RequestT = TypeVar("RequestT", bound=Message)
 
 
 class HandlerFactory:
-    """Wraps a node's service methods as gRPC handlers, and decides when they all accept calls.
+    """Wraps service methods as gRPC handlers that reject calls until the node is ready.
 
-    The listener is up before the node has joined its cluster, because nodes find each other through
-    it. Until `start_accepting`, calls end with METADATA_UNAVAILABLE, which clients retry.
+    A node listens before it has joined its cluster, because nodes find each other through the same
+    listener. Until `start_accepting`, calls fail with METADATA_UNAVAILABLE, which clients retry.
     """
 
     def __init__(self) -> None:
         self._is_open = False
 
     def start_accepting(self) -> None:
-        """Accept calls from now on."""
+        """Let all handlers from this factory accept calls, because the node is ready."""
         self._is_open = True
 
     def stop_accepting(self) -> None:
-        """Refuse new calls. Streams that are open end with the listener."""
+        """Make all handlers reject new calls. Open streams continue until the listener closes."""
         self._is_open = False
 
     def unary(
         self, kind: type[RequestT], method: Callable[[RequestT], Awaitable[Message]]
     ) -> UnaryHandler:
-        """Wrap a method whose answer does not depend on the caller."""
+        """Wrap a method that takes only a request of the protobuf class `kind` as a gRPC handler."""
         return self.unary_with_call(kind, lambda _, request: method(request))
 
     def unary_with_call(
@@ -50,7 +50,10 @@ class HandlerFactory:
         *,
         early: bool = False,
     ) -> UnaryHandler:
-        """Wrap a method that also takes the call. With `early`, it is served before `start_accepting`, too."""
+        """Wrap a method that takes the `IncomingCall` and a request of class `kind` as a gRPC handler.
+
+        With `early`, the handler accepts calls even before `start_accepting`.
+        """
 
         async def handle(call: IncomingCall, data: bytes) -> bytes:
             return (await method(call, parse(kind, data))).SerializeToString()
@@ -58,7 +61,7 @@ class HandlerFactory:
         return self.unary_of_bytes(handle, early=early)
 
     def unary_of_bytes(self, method: UnaryHandler, *, early: bool = False) -> UnaryHandler:
-        """Wrap a method that parses its request and serializes its answer itself."""
+        """Wrap a method that takes and returns raw bytes, adding a readiness check and error mapping."""
 
         async def handle(call: IncomingCall, data: bytes) -> bytes:
             try:
@@ -71,7 +74,7 @@ class HandlerFactory:
         return handle
 
     def stream(self, method: StreamHandler) -> StreamHandler:
-        """Wrap a method that serves a stream."""
+        """Wrap a streaming method as a gRPC handler, adding the readiness check and error mapping."""
 
         async def handle(stream: ServerStream) -> None:
             try:

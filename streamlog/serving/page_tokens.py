@@ -14,7 +14,10 @@ def encode_token(name: str) -> str:
 
 
 def decode_token(token: str, call: str) -> str | None:
-    """Return the name to continue after, or None for the first page. Raises INVALID_REQUEST."""
+    """Return the last name of the previous page from a page token, or None if the token is empty.
+
+    Raises INVALID_REQUEST for an invalid token.
+    """
     if not token:
         return None
     try:

@@ -25,7 +25,7 @@ ResultT = TypeVar("ResultT")
 
 
 class ResultSender(Generic[ResultT]):
-    """Collects and sends the results of one stream.
+    """Sends the per-record or per-batch results of a gRPC stream, combining those that are ready.
 
     Invariant: until the call ends, `_send_task` exists whenever results are waiting.
     """
@@ -44,7 +44,7 @@ class ResultSender(Generic[ResultT]):
         self._failure: Exception | None = None
 
     async def serve(self, reader: Awaitable[None]) -> None:
-        """Run the reader to its end, and wait until every expected result is sent.
+        """Await `reader`, which handles the stream's requests, and then wait until all results are sent.
 
         A StreamlogError is raised as CallFailed. Other errors of reading or sending pass through.
         """
@@ -62,13 +62,13 @@ class ResultSender(Generic[ResultT]):
             await cancel_and_wait(self._send_task)
 
     async def receive(self) -> bytes | None:
-        """Return the next request, once there is room for its results."""
+        """Read the stream's next request, after waiting while too many results are still unsent."""
         while len(self._queued_results) >= QUEUED_RESULTS_MAX:
             await self._results_sent.wait()
         return await self._stream.receive()
 
     def expect_result(self) -> None:
-        """Announce that one more result will be added."""
+        """Note that `add` will be called once more, so that `serve` waits for that result."""
         self._outstanding_count += 1
 
     def add(self, result: ResultT) -> None:

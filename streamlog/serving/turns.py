@@ -16,13 +16,16 @@ ClientT = TypeVar("ClientT")
 
 
 def oldest_of_busiest(addresses: Mapping[ClientT, str]) -> ClientT:
-    """Return the client to evict at a limit: the first one of the address that has the most."""
+    """Choose a client to disconnect: the oldest one from the IP address with the most clients.
+
+    `addresses` maps each client to its address, oldest first.
+    """
     ((busiest, _),) = Counter(addresses.values()).most_common(1)
     return next(client for client, address in addresses.items() if address == busiest)
 
 
 class PerAddressSemaphore:
-    """A semaphore with a total limit and a limit per address.
+    """A semaphore with a total limit and a limit for each client IP address.
 
     Invariant: no client waits while both limits have room for it.
     """
@@ -36,11 +39,14 @@ class PerAddressSemaphore:
         )
 
     def __contains__(self, address: str) -> bool:
-        """Return whether a client of this address has a turn or waits for one."""
+        """Return whether a client from this address holds the semaphore or is waiting for it."""
         return address in self._held_by_address or address in self._waiters_by_address
 
     async def acquire(self, address: str) -> None:
-        """Wait for a turn. Unless this is cancelled, the caller must end the turn with `release`."""
+        """Wait for a slot for a client from this address. The caller must `release` it afterwards.
+
+        A cancelled call holds no slot.
+        """
         waiter = asyncio.get_running_loop().create_future()
         self._waiters_by_address.setdefault(address, OrderedDict())[waiter] = None
         self._grant_to_waiters()
@@ -54,7 +60,7 @@ class PerAddressSemaphore:
             raise
 
     def release(self, address: str) -> None:
-        """End a turn of this address."""
+        """Free a slot that a client from this address has acquired."""
         self._free_count += 1
         self._held_by_address[address] -= 1
         if not self._held_by_address[address]:

@@ -3,7 +3,7 @@
 Publishes and acknowledgements are handled without waiting. Every other method first waits until the
 channel's earlier messages are stored, so a count or a `basic.get` includes them.
 
-Invariant: after the node has sent `open_channel.close`, it sends nothing but `close-ok` on that channel.
+Invariant: after the node has sent `channel.close`, it sends nothing but `close-ok` on that channel.
 """
 
 from __future__ import annotations
@@ -56,7 +56,10 @@ class AmqpChannel:
         self.is_closing = False
 
     def try_handle_frame(self, kind: int, payload: bytes) -> bool:
-        """Handle a frame without waiting, if possible. Return False for a method that needs `handle_method`."""
+        """Handle a frame that needs no waiting, such as a publish or an ack, and return True.
+
+        Return False for any other AMQP method, which the caller must pass to `handle_method`.
+        """
         publisher = self._publisher
         if self.is_closing:
             return kind != METHOD
@@ -84,7 +87,7 @@ class AmqpChannel:
         return True
 
     async def handle_method(self, method: str, fields: dict[str, Any]) -> None:
-        """Run and answer an AMQP method that may have to wait, which `try_handle_frame` does not handle."""
+        """Run an AMQP method that may wait for the cluster, such as `queue.declare`, and reply to it."""
         self._deliverer.flush_outcomes()
         await self._core_channel.publisher.wait_until_stored()
         nowait = fields.pop("nowait", method == "basic.recover-async")
@@ -190,9 +193,10 @@ class AmqpChannel:
             self._publisher.discard_unpublished()
 
     def _send_cancels(self) -> None:
-        """Send `basic.cancel` for each consumer that the node has cancelled.
+        """Send `basic.cancel` to the client for each consumer that the node has cancelled.
 
-        During `queue.delete` this waits for `delete-ok`, or py-amqp's deletion would raise an error.
+        During a `queue.delete`, nothing is sent until after `delete-ok`. Otherwise the client library
+        py-amqp would raise an error from its deletion.
         """
         nowait = True
         while self._cancelled_tags and not self._is_deleting_queue:
@@ -203,20 +207,23 @@ class AmqpChannel:
             self._client.send_method(self._number, method, *arguments)
 
     def close_with_error(self, error: AmqpError, method_id: int) -> None:
-        """Close the channel for an error, and ignore its frames until the client has answered."""
+        """Send `channel.close` with the error, and ignore later frames until the client replies."""
         self.release()
         self._send_method("channel.close", *error.close_arguments(method_id))
         self._client.shared.count_refusal("AMQP/Channel", error.code.name)
         self.is_closing = True
 
     def release(self) -> None:
-        """Drop the channel's unfinished messages, and close the core's channel. This may be repeated."""
+        """Drop partly received and uncommitted messages, and close this channel in the messaging core.
+
+        It is safe to call this more than once.
+        """
         self._deliverer.flush_outcomes()
         self._publisher.discard_unpublished()
         self._core_channel.close()
 
     async def flush_and_release(self) -> None:
-        """Release the channel, and wait until its messages and outcomes are stored."""
+        """Close the channel, and wait until its published messages and acknowledgements are stored."""
         await self._core_channel.publisher.wait_until_stored()  # The client gets the last confirms.
         self.release()
         await self._core_channel.flush()

@@ -14,7 +14,7 @@ from streamlog.protocols.messaging.resources import ConnectionMemory
 
 @dataclass(frozen=True, slots=True)
 class AmqpConnectionContext:
-    """The parts of an open connection that its channels use."""
+    """The state that all channels of one AMQP connection share, such as its user and output buffer."""
 
     shared: AmqpNodeState
     session: MessagingSession

@@ -35,7 +35,7 @@ _LOG = logging.getLogger(__name__)
 
 
 def create_service(resources: MessagingResources, connections: ConnectionTracker) -> Service:
-    """Return the service for a node's AMQP listeners."""
+    """Return the service that handles each connection to a node's AMQP listeners."""
     connect = partial(
         AmqpConnection, resources, AmqpNodeState(resources.random, resources.count_refusal)
     )
@@ -43,7 +43,7 @@ def create_service(resources: MessagingResources, connections: ConnectionTracker
 
 
 class AmqpConnection(BaseMessagingConnection[AmqpError]):
-    """One AMQP 0-9-1 connection. It hands a client of AMQP 1.0 over to that adapter."""
+    """One AMQP 0-9-1 connection. If the client speaks AMQP 1.0, an `Amqp1Connection` takes over."""
 
     def __init__(
         self, resources: MessagingResources, shared: AmqpNodeState, stream: ByteStream
@@ -99,7 +99,10 @@ class AmqpConnection(BaseMessagingConnection[AmqpError]):
             dispatcher.release_channels()
 
     async def _discard_input(self) -> None:
-        """Search for `close-ok`, because the boundaries of frames are unknown after a frame error."""
+        """Discard the client's input until it contains `connection.close-ok`, or the client disconnects.
+
+        This searches the raw bytes, because the boundaries of frames are unknown after a frame error.
+        """
         buffer = self._stream.buffer
         while _CLOSE_OK not in buffer:
             del buffer[: -len(_CLOSE_OK)]

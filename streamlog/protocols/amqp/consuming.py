@@ -43,7 +43,8 @@ class ChannelDeliverer:
     ) -> None:
         """Send `basic.deliver` for each record, with delivery tags that begin at `first`.
 
-        This clears each record's value and times, so that the rest can serve as a cache key.
+        This modifies the records: it clears their values and timestamps, so that the remaining fields
+        can serve as the key of a cache of encoded properties.
         """
         channel = self._channel_number
         frame_bytes = self._client.negotiated.frame_bytes_max
@@ -71,7 +72,7 @@ class ChannelDeliverer:
         self._client.output.add(b"".join(parts))
 
     def send_get_ok(self, delivery: FetchedMessage) -> None:
-        """Send `basic.get-ok`."""
+        """Answer a `basic.get` by sending `basic.get-ok` with the fetched message."""
         envelope = Envelope.from_record(delivery.record)
         frame_bytes = self._client.negotiated.frame_bytes_max
         arguments = delivery.number, delivery.redelivered, envelope.exchange, envelope.routing_key
@@ -109,7 +110,10 @@ class ChannelDeliverer:
         self._settled_through_tag = max(tag, self._settled_through_tag)
 
     def flush_outcomes(self) -> None:
-        """Pass the collected outcomes to the messaging core, unless they belong to a transaction."""
+        """Pass the collected acks, nacks and rejects to the messaging core.
+
+        On a transactional channel this does nothing, because they must wait for the commit.
+        """
         if self.is_transactional:
             return
         outcomes = self._outcomes
@@ -120,7 +124,10 @@ class ChannelDeliverer:
             )
 
     def end_transaction(self, *, commits: bool) -> dict[int, SettleOutcome]:
-        """Return and forget the outcomes. After a rollback, their deliveries are unsettled again."""
+        """Return and clear the acks, nacks and rejects of the current transaction, by delivery tag.
+
+        After a rollback, those deliveries count as unacknowledged again.
+        """
         outcomes = self._outcomes
         self._outcomes = {}
         if not commits:

@@ -52,7 +52,7 @@ _PROPERTIES: Final = [
 
 
 def decode_envelope(exchange: str, routing_key: str, data: bytes) -> Envelope:
-    """Decode the flags and the properties of a header frame. Raises AmqpError."""
+    """Build a message's `Envelope` from the properties in its content header frame. Raises AmqpError."""
     reader = AmqpFieldReader(data)
     if (flags := reader.read_field("H")) & 0b11:
         raise AmqpError(
@@ -65,10 +65,11 @@ def decode_envelope(exchange: str, routing_key: str, data: bytes) -> Envelope:
 
 
 def encode_properties(envelope: Envelope) -> bytes:
-    """Return the flags and the properties of a header frame.
+    """Encode a message's property flags and properties for a content header frame.
 
-    A topic's record can have more headers than fit in a frame, and clients would disconnect at each
-    delivery of it. So the largest headers are left out, and OMITTED_HEADER counts them.
+    A record from a topic can have more headers than fit in a frame, and clients would disconnect at each
+    delivery of that record. So the largest headers are left out, and the header `x-omitted-headers` says
+    how many.
     """
     data = _encode_all_properties(envelope)
     if (excess := FRAME_OVERHEAD + HEADER_START.size + len(data) - FRAME_BYTES_MAX) <= 0:

@@ -10,7 +10,7 @@ from streamlog.protocols.amqp.errors import AmqpError, AmqpReplyCode
 
 
 class ChannelDeclarer:
-    """Handles one channel's declarations, and remembers the queue that it declared last."""
+    """Handles one channel's `exchange.*` and `queue.*` methods, and remembers its last declared queue."""
 
     def __init__(self, session: MessagingSession) -> None:
         self._session = session

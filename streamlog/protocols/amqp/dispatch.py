@@ -33,7 +33,7 @@ from streamlog.protocols.messaging.login import MessagingLogin
 WORK_PER_TURN: Final = 64 << 10
 """A connection yields to the event loop after this much work, which is about 250 small messages.
 
-Each frame counts as FRAME_WORK, plus its bytes if they must be decoded.
+Each frame counts as WORK_PER_FRAME, plus its bytes if they must be decoded.
 """
 WORK_PER_FRAME: Final = 64
 
@@ -54,7 +54,7 @@ class AmqpFrameDispatcher:
         self.failed_method_id = 0
 
     def release_channels(self) -> None:
-        """Release all channels."""
+        """Close all channels of the connection, without sending anything to the client."""
         for number in list(self._channels):
             self._remove_channel(number)
 

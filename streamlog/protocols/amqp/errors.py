@@ -15,7 +15,10 @@ from streamlog.protocols.messaging.errors import (
 
 
 class AmqpReplyCode(IntEnum):
-    """A reply code. Those from 403 to 406 close only the channel, if they concern one."""
+    """An AMQP 0-9-1 reply code.
+
+    If a channel's method fails with a code from 403 to 406, only that channel is closed.
+    """
 
     NO_ROUTE = 312
     CONNECTION_FORCED = 320
@@ -64,8 +67,8 @@ class AmqpError(MessagingProtocolError):
     def from_error(cls, error: AmqpError | StreamlogError) -> AmqpError:
         """Convert an error of the messaging core to an AmqpError.
 
-        A temporary failure closes the connection with 320, because clients reconnect after that
-        code, but give up after a channel error.
+        A temporary failure becomes CONNECTION_FORCED (320), because clients reconnect after that code,
+        but give up after a channel error.
         """
         if isinstance(error, AmqpError):
             return error
@@ -84,10 +87,13 @@ class AmqpError(MessagingProtocolError):
 
     @property
     def closes_only_channel(self) -> bool:
-        """Whether the connection stays open if a channel has this error."""
+        """Whether this error closes only the channel on which it occurred, and not the connection."""
         return AmqpReplyCode.ACCESS_REFUSED <= self.code <= AmqpReplyCode.PRECONDITION_FAILED
 
     def close_arguments(self, method_id: int) -> tuple[int, str, int, int]:
-        """Return the arguments of a `close` method, given the id of the method that failed or 0."""
+        """Return the arguments of the `channel.close` or `connection.close` that reports this error.
+
+        `method_id` identifies the AMQP method that failed, or is 0 if there is none.
+        """
         text = str(self).encode(errors="replace")[:255].decode(errors="ignore")
         return self.code, text, method_id >> 16, method_id & 0xFFFF

@@ -45,7 +45,7 @@ _LETTER_BY_NUMBER_TYPE: Final = {
 
 
 class AmqpFieldReader:
-    """Decodes consecutive fields. Its methods raise AmqpError for malformed data."""
+    """Decodes AMQP 0-9-1 fields from bytes, one after another. Malformed data raises AmqpError."""
 
     __slots__ = ("_data", "_depth", "_position")
 
@@ -55,7 +55,10 @@ class AmqpFieldReader:
         self._depth = depth
 
     def read_field(self, kind: str) -> Any:
-        """Decode the next field. The module's docstring lists the kinds."""
+        """Decode the next field, whose `kind` is a letter such as "H" (16-bit integer) or "F" (table).
+
+        The module's docstring lists all letters.
+        """
         if kind == "s":
             return self._read_bytes(self._read_bytes(1)[0]).decode("utf-8", _KEEP_INVALID_UTF8)
         if kind == "S":
@@ -102,7 +105,7 @@ class AmqpFieldReader:
         return values
 
     def check_end(self) -> None:
-        """Check that all the data was read."""
+        """Raise AmqpError if any bytes remain after the last field."""
         if left := len(self._data) - self._position:
             raise AmqpError(
                 AmqpReplyCode.FRAME_ERROR, f"a frame has {left} bytes after its last field"
@@ -151,7 +154,7 @@ def _field_too_long_error() -> AmqpError:
 
 
 def encode_field(kind: str, value: Any) -> bytes:
-    """Encode a field of the given kind.
+    """Encode an AMQP field, whose `kind` is a letter such as "s" (short string) or "F" (table).
 
     A short string is cut off at 255 bytes. Only a message from another protocol can have a longer one.
     """

@@ -72,7 +72,10 @@ class NegotiatedSettings:
 
 
 async def run_handshake(stream: ByteStream, login: MessagingLogin) -> NegotiatedSettings:
-    """Run the handshake until the client waits for `open-ok`. Raises AmqpError and HangUp."""
+    """Log a new client in, and negotiate the connection's limits. Raises AmqpError and HangUp.
+
+    This returns after the client's `connection.open`. The caller must send `connection.open-ok`.
+    """
     await _fill_or_hang_up(stream, len(PROTOCOL_HEADER))
     if not stream.buffer.startswith(PROTOCOL_HEADER):
         stream.write(PROTOCOL_HEADER)
@@ -109,7 +112,10 @@ def _client_property_text(client: Table, key: str) -> str:
 
 
 def _negotiated_limit(tune: dict[str, int], name: str, low: int, high: int) -> int:
-    """Return a limit that the client chose in `tune-ok`, where 0 means `high`. Raises AmqpError."""
+    """Return the value that the client chose for a limit in `connection.tune-ok`.
+
+    The value 0 stands for `high`. Raises AmqpError if the value is not between `low` and `high`.
+    """
     if not low <= (value := tune[name] or high) <= high:
         raise AmqpError(
             AmqpReplyCode.NOT_ALLOWED, f"{name} is {value}, and must be from {low} to {high}"

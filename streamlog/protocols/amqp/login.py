@@ -22,7 +22,7 @@ from streamlog.protocols.messaging.login import MessagingLogin, parse_plain_cred
 
 
 def offered_mechanisms(call: IncomingCall) -> tuple[str, ...]:
-    """Return the mechanisms that a connection may use."""
+    """Return the SASL mechanisms to offer a client. EXTERNAL requires a client certificate."""
     if has_credentials(call):
         return "PLAIN", "AMQPLAIN", "EXTERNAL"
     return "PLAIN", "AMQPLAIN"

@@ -134,7 +134,7 @@ _METHODS_BY_ID: Final = {method.id: method for method in METHODS.values()}
 
 
 def decode_method(payload: bytes) -> tuple[str, dict[str, Any]]:
-    """Return the name of a method and its arguments by name. Raises AmqpError."""
+    """Decode a method frame's payload into the method's name and its arguments. Raises AmqpError."""
     reader = AmqpFieldReader(payload)
     if (method := _METHODS_BY_ID.get(number := reader.read_field("I"))) is None:
         raise AmqpError(
@@ -155,7 +155,7 @@ def decode_method(payload: bytes) -> tuple[str, dict[str, Any]]:
 
 
 def encode_method_frame(channel: int, name: str, *arguments: object) -> bytes:
-    """Return the frame of a method. The arguments are in order, without the reserved ones."""
+    """Encode an AMQP method as a frame. Pass its arguments in wire order, without the reserved ones."""
     method = METHODS[name]
     values = iter(arguments)
     payload = bytearray(method.id.to_bytes(4))
@@ -173,5 +173,5 @@ def encode_method_frame(channel: int, name: str, *arguments: object) -> bytes:
 
 
 def encode_frame(kind: int, channel: int, payload: bytes) -> bytes:
-    """Return a frame of any type."""
+    """Wrap a payload in an AMQP frame of the given type: method, content header, body or heartbeat."""
     return b"%b%b\xce" % (FRAME_START.pack(kind, channel, len(payload)), payload)

@@ -56,14 +56,14 @@ class AmqpChannelPublisher:
         self._body = bytearray()
         self._body_size = 0
         self._reserved_bytes = 0
-        """The bytes that the partly received message has reserved in the connection's `Holding`."""
+        """The bytes that the partly received message has reserved in its `ConnectionMemory`."""
         self.transaction: BufferedTransaction | None = None
         self.has_confirms = False
         self._published_before_confirms = 0
         self._unconfirmed: OrderedDict[int, None] = OrderedDict()
 
     def handle_publish_frame(self, payload: bytes) -> None:
-        """Begin a message, given the payload of its `basic.publish` frame."""
+        """Start receiving a message: read its exchange and routing key from a `basic.publish` frame."""
         if (target := self._shared.target_cache.get(payload)) is None:
             exchange, routing_key, mandatory, immediate = decode_method(payload)[1].values()
             if immediate:
@@ -175,13 +175,16 @@ class AmqpChannelPublisher:
         )
 
     def enable_confirms(self) -> None:
-        """Turn on publisher confirms for all later messages. The earlier ones must have been stored."""
+        """Turn on publisher confirms. Call this only when all messages published so far are stored."""
         if not self.has_confirms:
             self.has_confirms = True
             self._published_before_confirms = self._core_channel.publisher.published_count
 
     def send_confirms(self, numbers: range, refusal: StreamlogError | None) -> None:
-        """Send acks or nacks for published messages, in one frame if no earlier one is unconfirmed."""
+        """Send publisher confirms for these messages: `basic.ack`, or `basic.nack` if they were refused.
+
+        One frame with `multiple` covers them all, unless an earlier message is still unconfirmed.
+        """
         if not self.has_confirms:
             return
         multiple = len(numbers) > 1 and numbers.start == next(iter(self._unconfirmed))

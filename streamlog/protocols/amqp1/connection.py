@@ -51,7 +51,10 @@ def connection_details(protocol: str, open_frame: Composite) -> dict[str, str]:
 
 
 class Amqp1Connection(BaseMessagingConnection[Amqp1Error]):
-    """One AMQP 1.0 connection. The adapter for Service Bus overrides its login and its sessions."""
+    """One client's AMQP 1.0 connection.
+
+    `ServiceBusConnection` subclasses it, and overrides how clients log in and how sessions are created.
+    """
 
     _protocol = PROTOCOL
     _mechanisms: tuple[str, ...] = ("PLAIN", "ANONYMOUS")
@@ -132,7 +135,7 @@ class Amqp1Connection(BaseMessagingConnection[Amqp1Error]):
             await link.finish_detach(is_closed=False)
 
     def _next_frame_size(self) -> int:
-        """Return the size of the next frame, or 8 (the size of its header) if that has not arrived."""
+        """Return the size of the next frame, or of a frame header (8) until the header has arrived."""
         buffer = self._stream.buffer
         if (
             not 8
@@ -245,7 +248,10 @@ class Amqp1Connection(BaseMessagingConnection[Amqp1Error]):
     async def _set_up_client_session(
         self, client: Amqp1ConnectionContext, frame: Composite
     ) -> None:
-        """Open the messaging session for the client, and claim its container id if it asks for that."""
+        """Open the client's session in the messaging core, as its `open` frame describes.
+
+        If the client asks to be the only connection with its container id, this reserves that id.
+        """
         client.session = await self._open_vhost_session(frame)
         client.endpoints = endpoints = ImplicitDestinations(client.session)
         client.container_id = client.container_id or f"{client.session.id:x}"

@@ -44,7 +44,10 @@ _OUTCOME_BY_STATE: Final[dict[str, DeliveryOutcome]] = {
 
 
 def outcome_of_state(state: Composite | None) -> DeliveryOutcome | None:
-    """Translate a delivery state into the core's outcome. Return None if it is not an outcome."""
+    """Translate an AMQP delivery state, such as `accepted`, into the messaging core's outcome.
+
+    Return None for a state that does not end the delivery, such as `received`.
+    """
     if state is None or state.kind != "modified":
         return _OUTCOME_BY_STATE.get(state.kind) if state else None
     if state.undeliverable_here:
@@ -53,7 +56,10 @@ def outcome_of_state(state: Composite | None) -> DeliveryOutcome | None:
 
 
 class UnsettledDelivery(NamedTuple):
-    """A delivery that the client has not settled, with its number in the link's channel."""
+    """A message that was sent to the client, and that the client has not settled yet.
+
+    The client knows it by `delivery_id`, and the messaging core by `number`.
+    """
 
     link: ConsumerLink
     delivery_id: int
@@ -62,7 +68,10 @@ class UnsettledDelivery(NamedTuple):
 
 
 class ConsumerLink(Amqp1Link):
-    """A link on which the node sends messages to the client. It listens to its own core channel."""
+    """An AMQP 1.0 link on which the node sends messages to the client.
+
+    Each link opens its own channel in the messaging core, and receives its deliveries from that channel.
+    """
 
     tag: bytes | None = None
 
@@ -133,9 +142,10 @@ class ConsumerLink(Amqp1Link):
     def _with_subscription_name(
         self, interest: SubscriptionOptions, link_name: str, source: Composite
     ) -> SubscriptionOptions:
-        """Name a durable or shared subscription after its link.
+        """Add the subscription's name to the options, if the subscription is durable or shared.
 
-        Links that share a subscription add a suffix after "|", which is not part of the name.
+        The name is the link's name. Links that share a subscription append a suffix after "|", which is
+        removed here.
         """
         if not ((is_shared := "shared" in source.capabilities) or source.durable):
             return interest
@@ -179,7 +189,7 @@ class ConsumerLink(Amqp1Link):
         self._resume_if_all_sent()
 
     def _resume_if_all_sent(self) -> None:
-        """Resume the consumer, and answer a drain, once no message waits any more."""
+        """Resume the consumer once the link has no unsent messages, and complete any requested drain."""
         if self._consumer and not (self._unsent_messages or self.window.current_sender is self):
             self._consumer.set_paused(is_paused=False)
             if self._is_draining:
@@ -249,10 +259,11 @@ class ConsumerLink(Amqp1Link):
         )
 
     def settle(self, deliveries: list[UnsettledDelivery], outcome: DeliveryOutcome | None) -> None:
-        """Apply an outcome, or the link's default, to deliveries that have left `unsettled`.
+        """Apply the client's outcome to deliveries, or the link's default outcome if `outcome` is None.
 
-        The queue would give an undeliverable message straight back. So unless the message has
-        expired or can become a dead letter, it stays with the link until the link ends.
+        The caller must have removed the deliveries from `unsettled`. A message that the client marks as
+        undeliverable is not requeued, because the queue would send it straight back. The link keeps that
+        message until the link ends, unless the message has expired or can be dead-lettered.
         """
         for each in deliveries:
             self._delivery_id_by_number.pop(each.number, None)

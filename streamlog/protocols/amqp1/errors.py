@@ -95,7 +95,7 @@ def malformed_error(why: str) -> Amqp1Error:
 
 
 def unsupported_error(why: str) -> Amqp1Error:
-    """Return the error for a feature that nodes do not have."""
+    """Return the `amqp:not-implemented` error, for an AMQP feature that streamlog does not support."""
     return Amqp1Error(Amqp1Condition.NOT_IMPLEMENTED, why)
 
 

@@ -148,7 +148,10 @@ def parse_composite(value: Any) -> Composite:
 
 
 def build_composite(kind: str, /, **fields: Any) -> DescribedValue:
-    """Build a composite that `encode` accepts. Each field is converted to its AMQP type."""
+    """Build an AMQP composite value, such as `source` or `attach`, that is ready for `encode`.
+
+    Each keyword argument is a field, and is converted to that field's AMQP type.
+    """
     layout = _LAYOUT_BY_KIND[kind]
     values = list[Any]()
     for name, form in layout.fields:
@@ -164,14 +167,14 @@ def build_composite(kind: str, /, **fields: Any) -> DescribedValue:
 
 
 def build_error_composite(error: Amqp1Error) -> DescribedValue:
-    """Build an `error` composite, with a description short enough to fit into the smallest frame."""
+    """Convert an error to AMQP's `error` type. Its text is cut to fit the smallest allowed frame."""
     text = str(error).encode(errors="replace")[:380].decode(errors="ignore")
     info = {Symbol("invalid-field"): Symbol(error.field)} if error.field else None
     return build_composite("error", condition=error.code.value, description=text, info=info)
 
 
 def encode_frame(channel: int, kind: str, payload: bytes = b"", /, **fields: Any) -> bytes:
-    """Return the frame of a performative."""
+    """Encode a performative, such as `attach` or `transfer`, and an optional payload as one frame."""
     body = encode(build_composite(kind, **fields)) + payload
     return FRAME_START.pack(8 + len(body), 2, kind.startswith("sasl"), channel) + body
 

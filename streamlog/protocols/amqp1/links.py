@@ -34,13 +34,13 @@ _NO_RECOVERY_MESSAGE: Final = "link recovery is not supported; attach without un
 
 
 class NullChannelListener:
-    """Ignores the events of a channel."""
+    """A listener for a channel of the messaging core that ignores all confirms and deliveries."""
 
     def on_confirmed(self, numbers: range, refusal: StreamlogError | None) -> None:
-        """Ignore confirms."""
+        """Ignore the confirmation of published messages."""
 
     def deliver(self, *_: Any, **__: Any) -> None:
-        """Ignore the events of consumers."""
+        """Ignore a delivery. This also serves as `on_cancelled` and `on_failed`."""
 
     on_cancelled = on_failed = deliver
 
@@ -60,7 +60,10 @@ class Amqp1Link(ABC):
         self._delivery_count = self._credit = 0
 
     async def handle_attach(self, frame: Composite) -> None:
-        """Answer the client's attach. The answer of a refused link lacks the node's terminus."""
+        """Open the link, and answer the client's `attach` frame with the node's own.
+
+        If the link is refused, the answer omits the node's source or target, and the error is raised.
+        """
         echoed = "name", "handle", "snd_settle_mode", "rcv_settle_mode"
         client_terminus = "target" if frame.is_receiver else "source"
         answer = {name: getattr(frame, name) for name in (*echoed, client_terminus)}
@@ -77,7 +80,10 @@ class Amqp1Link(ABC):
 
     @abstractmethod
     async def _open_terminus(self, attach: Composite) -> dict[str, Any]:
-        """Resolve the link's address, and return the fields of the node's `attach` that describe it."""
+        """Open the source or target that the client's `attach` frame names.
+
+        Return the fields that describe it in the `attach` frame with which the node replies.
+        """
 
     @abstractmethod
     async def handle_flow(self, frame: Composite) -> None:
@@ -89,16 +95,20 @@ class Amqp1Link(ABC):
         self.is_ended = True
 
     async def finish_detach(self, *, is_closed: bool) -> None:
-        """Wait until the released link's work is committed, and delete what must not outlive the link.
+        """Finish closing the link after `release`, by waiting until its settlements are committed.
 
-        That is its temporary queue or, if the client closed the link, its durable subscription.
+        This also deletes the link's temporary queue. If the client closed the link (`is_closed`) instead
+        of only detaching it, its durable subscription is deleted too.
         """
         del is_closed
         if self._temporary_queue:
             await self.client.session.delete_queue(self._temporary_queue)
 
     def on_failed(self, error: Amqp1Error | StreamlogError) -> None:
-        """End the link with an error. A temporary one ends the connection, so clients fail over."""
+        """End the link with an error.
+
+        A temporary error ends the whole connection instead, so that the client fails over.
+        """
         if not self.is_ended:
             self.release("requeued")
             if (refusal := Amqp1Error.from_error(error)).code is Amqp1Condition.CONNECTION_FORCED:
@@ -107,7 +117,7 @@ class Amqp1Link(ABC):
                 self.send_detach(refusal, is_closed=True)
 
     def send_detach(self, error: Amqp1Error | None, *, is_closed: bool) -> None:
-        """Send the node's detach."""
+        """Send the client a `detach` frame for this link, with the error that ended the link, if any."""
         if error:
             self.client.count_refusal(error.code.name)
         why = build_error_composite(error) if error else None
@@ -125,9 +135,10 @@ class Amqp1Link(ABC):
         )
 
     async def _resolve_address(self, terminus: Composite) -> Address:
-        """Return the meaning of a source or a target. A dynamic one gets its address here.
+        """Return the queue or topic that a link's source or target names.
 
-        A temporary topic is a key of `amq.topic`. A queue of the same name marks its owner.
+        For a dynamic source or target, this creates a temporary queue and sets `terminus.address`. A
+        temporary topic is a routing key of `amq.topic`, and a queue of the same name marks its owner.
         """
         is_topic = not {"topic", "temporary-topic"}.isdisjoint(terminus.capabilities)
         if terminus.dynamic:
@@ -139,7 +150,7 @@ class Amqp1Link(ABC):
 
 
 class IncomingLink(Amqp1Link):
-    """A link on which the client sends. It assembles each message from its transfer frames."""
+    """A link on which the client sends messages. It assembles each message from its transfer frames."""
 
     message_bytes_max = BODY_BYTES_MAX
 
@@ -163,7 +174,7 @@ class IncomingLink(Amqp1Link):
             self._send_flow()
 
     async def handle_transfer(self, frame: Composite, payload: bytes) -> None:
-        """Handle a transfer, which has a message or a piece of one."""
+        """Handle a `transfer` frame, which carries a whole message or one part of a message."""
         if frame.resume:
             raise unsupported_error(_NO_RECOVERY_MESSAGE)
         if (first := self._first_transfer or frame).delivery_id is None:
@@ -224,7 +235,10 @@ class IncomingLink(Amqp1Link):
             self.window.send_frame("disposition", is_receiver=True, **fields)
 
     def reject(self, delivery_id: int | None, error: Amqp1Error | StreamlogError) -> None:
-        """Reject a delivery. For a pre-settled one, end the link, which is the only way to report it."""
+        """Tell the client that its message was rejected.
+
+        A pre-settled message (`delivery_id` is None) gets no disposition, so the link is ended instead.
+        """
         refusal = Amqp1Error.from_error(error)
         if delivery_id is None or refusal.code is Amqp1Condition.CONNECTION_FORCED:
             self.on_failed(refusal)

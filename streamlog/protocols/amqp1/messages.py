@@ -1,8 +1,8 @@
 """Converts between an encoded message and the core's envelope.
 
-The record's value is the plain text or bytes of the body. The envelope's `original` has the rest of
-the message, from which AMQP 1.0 consumers get the same bytes again. docs/internals/formats.md has
-that format, and docs/reference/message-properties.md has the mapping for other protocols.
+The record's value is the plain text or bytes of the body. The envelope's `protocol_details` has the
+rest of the message, from which AMQP 1.0 consumers get the same bytes again. docs/internals/formats.md
+has that format, and docs/reference/message-properties.md has the mapping for other protocols.
 """
 
 from __future__ import annotations
@@ -74,7 +74,10 @@ _TEXT_PROPERTY_NAMES: Final = {
 def to_envelope_and_body(
     data: bytes, message: MessageSections, address: Address, now_ms: int
 ) -> tuple[Envelope, bytes]:
-    """Convert a message to the core's envelope and record value. Raises Amqp1Error and StreamlogError."""
+    """Convert an AMQP 1.0 message to the `Envelope` and the body that the messaging core stores.
+
+    Raises Amqp1Error and StreamlogError.
+    """
     amqp_properties = message.properties
     properties = _time_properties(message, now_ms)
     headers = to_headers(message.map_sections.get(APPLICATION_PROPERTIES, {}))
@@ -97,7 +100,7 @@ def to_envelope_and_body(
 
 
 def to_headers(application_properties: dict[Any, Any]) -> Table:
-    """Return application properties as the core's headers. Raises Amqp1Error."""
+    """Convert an AMQP message's application properties to `Envelope` headers. Raises Amqp1Error."""
     return {
         _header_name(name): _header_value(each) for name, each in application_properties.items()
     }
@@ -145,9 +148,10 @@ def _short_text(value: Any) -> str | None:
 
 
 def _header_name(name: Any) -> str:
-    """Return an application property's name as a header name.
+    """Convert the name of an application property to the name of a header.
 
-    A name that the cluster would act on, or that is too long, gets the prefix `x-amqp1-`.
+    A name that is too long, or that affects routing or delays (CC, BCC, x-delay), gets the prefix
+    `x-amqp1-`.
     """
     if not isinstance(name, str):
         raise malformed_error(f"the name of the application property {name!a:.40} is not a string")
@@ -171,9 +175,10 @@ def _header_value(value: Any) -> Any:
 
 
 def _split_off_body(data: bytes, message: MessageSections) -> tuple[bytes, bytes]:
-    """Split a message into the envelope's `original` and the content of its body.
+    """Split an encoded message into everything but its body's content, and that content.
 
-    The original is the encoded message, with a length in place of each piece of content.
+    The first part is stored as `Envelope.protocol_details`. It has a length in place of each piece of
+    content, so that `_rejoin_body` can rebuild the same bytes.
     """
     pieces = list[Any]()
     contents = []
@@ -205,7 +210,10 @@ def _rejoin_body(original: bytes, body: bytes) -> bytes:
 
 
 def encode_message(envelope: Envelope, body: bytes, failures: int) -> tuple[bytes, int | None]:
-    """Encode a stored message of any protocol for AMQP 1.0. Also return its absolute expiry time."""
+    """Encode a stored message for an AMQP 1.0 consumer, whichever protocol it was published with.
+
+    Return the bytes, and the message's absolute expiry time or None.
+    """
     get = envelope.properties.get
     header = _encode_header_section(
         get("delivery_mode"), get("priority"), get("expiration", ""), failures
@@ -241,9 +249,10 @@ def _encode_header_section(
 
 
 def _encode_dead_letter_head(envelope: Envelope, message: MessageSections) -> bytes:
-    """Encode the sections before the body of a dead-lettered message.
+    """Encode the sections that precede the body of a dead-lettered message.
 
-    This adds the cause of death, and removes the expiry time, or a client would drop the message.
+    This adds the `x-first-death-*` and `x-last-death-*` headers. It removes the expiry time, because a
+    client would drop an expired message.
     """
     causes = {
         name: to_property_value(each)
@@ -261,7 +270,10 @@ def _encode_dead_letter_head(envelope: Envelope, message: MessageSections) -> by
 def sections_from_envelope(
     envelope: Envelope,
 ) -> tuple[dict[Any, Any], dict[str, Any], dict[str, Any]]:
-    """Return the annotations, properties and application properties for another protocol's message."""
+    """Build the AMQP 1.0 sections for a message that was published with another protocol.
+
+    Return its message annotations, its properties and its application properties.
+    """
     properties = envelope.properties
     message_annotations = {}
     byte = NUMBER_CLASSES["int8"]
@@ -323,7 +335,7 @@ def encode_head_sections(
 
 
 def to_property_value(value: Value) -> Any:
-    """Return a header as an application property, which cannot be a list or a map."""
+    """Convert a header's value to an AMQP application property. Lists and maps become text."""
     if not isinstance(value, Scalar):
         return header_text(value) if isinstance(value, (list, dict)) else value
     if value.kind == "decimal":

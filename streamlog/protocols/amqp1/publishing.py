@@ -31,7 +31,10 @@ from streamlog.protocols.amqp1.window import SessionWindow
 
 
 class SessionConfirmListener(NullChannelListener):
-    """Listens to the channel on which a session publishes, and accepts or rejects each message."""
+    """Reports to the client whether each message that it published in one AMQP session was stored.
+
+    It turns the messaging core's confirms into `accepted` and `rejected` dispositions.
+    """
 
     def __init__(self) -> None:
         self.unconfirmed: dict[int, tuple[ProducerLink, int | None]] = {}

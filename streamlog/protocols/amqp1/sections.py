@@ -48,7 +48,10 @@ class BodySection(NamedTuple):
 
 
 class MessageSections:
-    """The parts of an encoded message. The constructor raises Amqp1Error."""
+    """An AMQP 1.0 message, parsed into its header, properties, annotations and body positions.
+
+    The constructor raises Amqp1Error for a malformed message.
+    """
 
     def __init__(
         self,

@@ -27,10 +27,10 @@ LINKS_MAX: Final = 4_096
 
 
 def outcome_of_unsettled(frame: Composite) -> SettleOutcome:
-    """Return the outcome of the deliveries that a detach, an end or a close leaves unsettled.
+    """Return how to requeue the messages that are unsettled at a `detach`, `end` or `close` frame.
 
-    A client that leaves gracefully has settled all that its application saw. The rest was only
-    prefetched, so it does not count as delivered.
+    If the frame has an error, they count as failed deliveries. Otherwise the client has settled every
+    message that its application saw. The rest were only prefetched, so they do not count as delivered.
     """
     return "requeued" if frame.error else "unseen"
 
@@ -65,7 +65,7 @@ class AmqpSession:
         )
 
     async def handle_frame(self, frame: Composite, payload: bytes) -> None:
-        """Handle any frame between the session's begin and its end."""
+        """Handle an `attach`, `flow`, `transfer`, `disposition` or `detach` frame of this session."""
         match frame.kind:
             case "transfer":
                 self._window.next_incoming_id += 1
@@ -186,7 +186,10 @@ class AmqpSession:
         return [unsettled.pop(each) for each in ids if each in unsettled]
 
     async def answer_dispositions(self) -> None:
-        """Wait until the outcomes in `unanswered_dispositions` are committed, and settle their deliveries."""
+        """Confirm the client's acknowledgements that it sent as unsettled dispositions.
+
+        This waits until their outcomes are committed, and then sends a settled disposition for each.
+        """
         while self._links_to_flush:
             await self._links_to_flush.popitem()[0].channel.flush()
         for each in self.unanswered_dispositions:
@@ -202,7 +205,10 @@ class AmqpSession:
         await self.answer_dispositions()
 
     def release(self, outcome: SettleOutcome) -> list[Amqp1Link]:
-        """End the session at once, and return its links."""
+        """End the session and its links at once, and give all unsettled deliveries this outcome.
+
+        Return the links, so that the caller can wait for their `finish_detach`.
+        """
         links = list(self._links.values())
         self._links = {}
         self._client.link_count -= len(links)

@@ -53,7 +53,10 @@ class Amqp1Transaction:
         *,
         is_settled: bool,
     ) -> None:
-        """Add an outcome for deliveries of one link, which have left the session's `unsettled`."""
+        """Record the client's outcome for deliveries of one link, to be applied at the commit.
+
+        The caller must have removed the deliveries from the session's unsettled deliveries.
+        """
         (link := deliveries[0].link).numbers_in_transactions.update(
             each.number for each in deliveries
         )
@@ -101,7 +104,11 @@ class Amqp1Transaction:
             self._client.endpoints.require_exists(each)
 
     def roll_back(self) -> None:
-        """Undo whatever is not committed. Deliveries that the client has not settled stay with it."""
+        """Discard the transaction's uncommitted messages and outcomes.
+
+        Deliveries that the client settled in the transaction are requeued. The others stay with the
+        client, unless their link has ended.
+        """
         self.messages.discard()
         outcomes = self._outcomes
         self._outcomes = {}
@@ -125,7 +132,7 @@ class Amqp1OpenTransactions(dict[bytes, Amqp1Transaction]):
         )
 
     def mark_rollback_only(self, transfer: Composite, why: str) -> None:
-        """Mark the transaction of a refused message, if it has one, so that it can only roll back."""
+        """Prevent the commit of the transaction that a refused message belongs to, if there is one."""
         if work := self.get(getattr(transfer.state, "txn_id", b"")):
             work.failure = work.failure or f"a message of the transaction was refused: {why}"
 

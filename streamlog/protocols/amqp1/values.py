@@ -84,7 +84,7 @@ _OPAQUE_CODES: Final = (0x73, 0x74, 0x84, 0x94)
 
 
 class Amqp1ValueReader:
-    """Reads consecutive values. Its methods raise Amqp1Error."""
+    """Decodes AMQP 1.0 values from bytes, one after another. Malformed data raises Amqp1Error."""
 
     def __init__(self, data: bytes, at: int = 0) -> None:
         self._data = data
@@ -199,7 +199,7 @@ def _decode_simple(code: int, content: bytes) -> Any:
 
 
 def encode(value: Any) -> bytes:
-    """Return the encoding of any value that a Reader can return."""
+    """Encode a Python value in AMQP 1.0's type system. Any value from `Amqp1ValueReader` is accepted."""
     if packing := _PACKER_BY_CLASS.get(type(value)):
         return packing[1](packing[0], value)
     match value:
@@ -231,12 +231,12 @@ def encode(value: Any) -> bytes:
 
 
 def symbol_array(names: list[str]) -> Array:
-    """Return an array of symbols."""
+    """Build an AMQP array of symbols from these names."""
     return array_of(Symbol, names)
 
 
 def array_of(kind: type, values: list[Any]) -> Array:
-    """Return an array of symbols, strings, UUIDs, or one of the types in NUMBERS."""
+    """Build an AMQP array. `kind` is the elements' type: Symbol, str, UUID or one of NUMBER_CLASSES."""
     if kind is UUID:
         code = 0x98
         parts = [each.bytes for each in values]

@@ -21,7 +21,7 @@ from streamlog.protocols.messaging.resources import ConnectionMemory
 WINDOW_FRAMES: Final = (1 << 31) - 1
 """The size of the node's session window, which never closes. To slow a client, the node stops reading."""
 WORK_PER_TURN: Final = 64 << 10
-"""A connection yields after this many bytes, and each frame counts as FRAME_WORK more."""
+"""A connection yields after this many bytes, and each frame counts as WORK_PER_FRAME more."""
 WORK_PER_FRAME: Final = 256
 _TRANSFER_HEAD: Final = Struct(">IHH7sIBI2sIBBB")
 """The layout of a transfer frame up to its payload. Its delivery tag is the delivery id."""
@@ -52,7 +52,7 @@ class Amqp1ConnectionContext:
     """The work that the client's frames have caused since the connection last yielded."""
 
     async def yield_if_due(self, size: int) -> None:
-        """Count the work for one message of a batch, and yield to the event loop after WORK_PER_TURN."""
+        """Count a processed message's bytes, and let other tasks run every WORK_PER_TURN bytes."""
         self.work_since_yield += WORK_PER_FRAME + size
         if self.work_since_yield >= WORK_PER_TURN:
             self.work_since_yield = 0
@@ -60,7 +60,7 @@ class Amqp1ConnectionContext:
 
 
 class SendingLink(Protocol):
-    """A link that has messages for the client."""
+    """The interface through which `SessionWindow` takes outgoing messages from a link."""
 
     handle: int
     is_presettled: bool
@@ -68,16 +68,19 @@ class SendingLink(Protocol):
     """The tag of the message that was taken last, or None to use its delivery id."""
 
     def take_next_message(self, delivery_id: int) -> bytes | None:
-        """Return the next encoded message. After None, the link is skipped until its next `schedule_sender`."""
+        """Remove and return the next encoded message for the client, or None if there is none.
+
+        After None, this is not called again until the link calls `SessionWindow.schedule_sender`.
+        """
 
     def on_message_sent(self) -> None:
         """Update the link after the last transfer frame of its message has been written."""
 
 
 class SessionWindow:
-    """Writes one session's frames within the client's incoming window.
+    """Writes the frames of one AMQP 1.0 session, and sends transfers only as the client's window allows.
 
-    It uses the channel number and the link handles that the client chose.
+    The node reuses the channel number and the link handles that the client chose.
     """
 
     def __init__(self, client: Amqp1ConnectionContext, channel: int, begin: Composite) -> None:
@@ -105,7 +108,7 @@ class SessionWindow:
             self.client.end_connection(Amqp1Error(Amqp1Condition.FRAME_SIZE_TOO_SMALL, why))
 
     def send_flow(self, **link_fields: Any) -> None:
-        """Send the state of the session, and optionally that of a link."""
+        """Send a `flow` frame with the session's windows, and with a link's credit if that is given."""
         self.send_frame(
             "flow",
             next_incoming_id=self.next_incoming_id & SERIAL_MASK,
@@ -122,12 +125,12 @@ class SessionWindow:
         self._write_soon()
 
     def schedule_sender(self, sender: SendingLink) -> None:
-        """Schedule a link that has messages. It takes turns with the other links until it has no more."""
+        """Schedule the sending of a link's waiting messages. Links take turns, one message at a time."""
         self._ready_senders[sender] = None
         self._write_soon()
 
     def remove_sender(self, sender: SendingLink) -> None:
-        """Forget a link that has ended, even in the middle of a message."""
+        """Stop sending for a link that has ended, and drop the rest of any partly sent message."""
         self._ready_senders.pop(sender, None)
         if self.current_sender is sender:
             self.current_sender = None
@@ -192,7 +195,10 @@ class SessionWindow:
         return len(piece)
 
     def _update_held_bytes(self) -> None:
-        """Count the messages that wait for a closed window against the connection's memory limit."""
+        """Reserve connection memory for the unsent messages while the client's window is closed.
+
+        If they exceed the connection's memory limit, the connection is ended.
+        """
         size = 0 if self._frames_allowed else self.waiting_bytes + len(self._message)
         try:
             if size > self._held_bytes:

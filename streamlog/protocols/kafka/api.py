@@ -33,12 +33,15 @@ ProtobufT = TypeVar("ProtobufT", bound=Protobuf)
 
 
 class CloseConnection(Exception):
-    """Closes the connection where Kafka's protocol has no way to refuse. The error's text is logged."""
+    """Raised to close a Kafka connection when no error response is possible. Its text is logged."""
 
 
 @dataclass(frozen=True, slots=True)
 class KafkaNodeServices:
-    """The components of a node that handlers use. All of them run while requests are served."""
+    """The node's components that Kafka request handlers use, such as its metadata and its partitions.
+
+    All of them are running whenever a request is handled.
+    """
 
     settings: LiveSettings
     cluster: Cluster
@@ -57,7 +60,7 @@ class KafkaNodeServices:
 
 @dataclass(slots=True)
 class KafkaRequest(Generic[MessageT]):
-    """A decoded request, with the state of its connection."""
+    """A decoded Kafka request as its handler gets it, with the caller and the connection's state."""
 
     body: MessageT
     version: int
@@ -84,9 +87,9 @@ class KafkaRequest(Generic[MessageT]):
     async def call_native(
         self, method: str, request: Protobuf, response_type: type[ProtobufT]
     ) -> ProtobufT:
-        """Call a unary method of this node's native API as the connection's user, with its access rule.
+        """Call a method of this node's own gRPC API in process, on behalf of the connection's user.
 
-        Raises StreamlogError.
+        That method's permission checks apply. Raises StreamlogError.
         """
         path, handler = self._native_methods[method]
         try:
@@ -100,9 +103,9 @@ class KafkaRequest(Generic[MessageT]):
 
 
 class DeferredResponse(ABC):
-    """A response that is not known yet when its handler returns, so the next request may start.
+    """A Produce response that is completed later, when the request's batches have committed.
 
-    Only Produce has such responses.
+    The handler returns it at once, so that the connection can start the next request.
     """
 
     __slots__ = ("is_complete", "on_complete", "timeout_ms")
@@ -121,7 +124,10 @@ class DeferredResponse(ABC):
 
     @abstractmethod
     def response(self) -> Message | None:
-        """Return the response as it stands, or None if none is expected. Raises CloseConnection."""
+        """Return the response with the results so far, or None if the client expects no response.
+
+        Raises CloseConnection.
+        """
 
 
 @dataclass(frozen=True)
@@ -139,7 +145,7 @@ class KafkaApi(Generic[MessageT]):
 
     @cached_property
     def name(self) -> str:
-        """The API's name in Kafka's protocol."""
+        """The API's name in Kafka's protocol, such as "Produce" or "JoinGroup"."""
         return self.request_type.__name__.removesuffix("Request")
 
 

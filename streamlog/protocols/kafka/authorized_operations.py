@@ -16,7 +16,10 @@ DESCRIBE_CONFIGS: Final = 10
 def authorized_operations(
     view: ClusterView, call: IncomingCall, resource_type: ResourceType, name: str = ANY
 ) -> int:
-    """Return the bit field. Operations have the same numbers in both protocols."""
+    """Return the operations that the caller may perform on a resource, as Kafka's bit field (KIP-430).
+
+    No mapping is needed, because streamlog numbers its operations as Kafka does.
+    """
     allowed = list(OPERATIONS_BY_RESOURCE_TYPE[resource_type])
     if isinstance(call.permit, UserPermit):
         policy = view.policy

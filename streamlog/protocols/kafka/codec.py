@@ -72,9 +72,9 @@ def wire(
     after: str = "",
     tag: int | None = None,
 ) -> Any:
-    """Declare a field of a message.
+    """Declare a dataclass field of a Kafka message, with its type and the versions that have it.
 
-    `kind` is a name from the table above, a dataclass, or a list of one of those for an array.
+    `kind` is a type name such as "int32" or "string", a dataclass, or a list of either for an array.
     `after` names the preceding field on the wire, if that differs from the order in the class.
     A field with a `tag` is written only if it differs from its default.
     Fields of bytes are left out of the repr, because they carry records and secrets.
@@ -104,7 +104,10 @@ def encode(message: Message, version: int, header: bytes = b"") -> bytes:
 
 
 def encode_item(item: object, message: type[Message], version: int) -> bytes:
-    """Encode one structure of an array in `message`. The bytes can replace it in that array."""
+    """Encode one element of an array field ahead of time, for a message of the class `message`.
+
+    The returned bytes may be put into that array in place of the element.
+    """
     parts: list[bytes] = []
     kind: type = type(item)
     _structure_codec(kind, version, version in message.FLEXIBLE).write(parts.append, item)
@@ -117,7 +120,7 @@ def decode(kind: type[MessageT], version: int, data: bytes, at: int = 0) -> Mess
 
 
 class KafkaMessageReader:
-    """Reads values from bytes in sequence. Every method can raise Malformed."""
+    """Decodes the fields of a Kafka message from bytes, in order. Every method can raise Malformed."""
 
     __slots__ = ("data", "element_count", "position")
 
@@ -141,7 +144,10 @@ class KafkaMessageReader:
         return self.data[start : self.position]
 
     def truncated_error(self, size: int) -> Malformed:
-        """Return the error for a value of this size that ends at `at`, which is beyond the data."""
+        """Return the error for a value of `size` bytes that runs past the end of the data.
+
+        `position` must already have been advanced past that value.
+        """
         return Malformed(
             f"{size} bytes are expected at byte {self.position - size} of {len(self.data)}"
         )
@@ -168,7 +174,10 @@ class KafkaMessageReader:
             raise Malformed(f"the string before byte {self.position} is not UTF-8") from None
 
     def count_elements(self, count: int) -> range:
-        """Count elements against ELEMENTS_MAX, and return a range for iterating over them."""
+        """Add `count` to the decoded array elements and tagged fields, and return `range(count)`.
+
+        Raises Malformed if the message then has more than ELEMENTS_MAX of them.
+        """
         self.element_count += count
         if self.element_count > ELEMENTS_MAX:
             raise Malformed(f"{self.element_count} elements, at most {ELEMENTS_MAX} are allowed")
@@ -187,7 +196,7 @@ _WriteBytes = Callable[[bytes], None]
 
 
 class _Codec(NamedTuple):
-    """The functions that decode and encode one type of value in one version."""
+    """A pair of functions that decode and encode one Kafka wire type in one API version."""
 
     read: Callable[[KafkaMessageReader], Any]
     write: Callable[[_WriteBytes, Any], None]
@@ -225,7 +234,10 @@ def _structure_codec(kind: type, version: int, flexible: bool) -> _Codec:
 
 
 def _with_tagged_fields(untagged: _Codec, tagged: list[Field[Any]], version: int) -> _Codec:
-    """Extend a codec with the tagged fields that end a flexible structure, given in tag order."""
+    """Wrap a structure's codec so that it also reads and writes the structure's tagged fields (KIP-482).
+
+    `tagged` must be sorted by tag.
+    """
     known = {
         each.metadata["tag"]: (each, _field_codec(each.metadata["kind"], version, True))
         for each in tagged
@@ -261,9 +273,10 @@ def _has_fixed_size(kind: object) -> bool:
 def _structure_reader(
     kind: type, steps: list[tuple[Any, struct.Struct | None, Any]], flexible: bool
 ) -> Callable[[KafkaMessageReader], Any]:
-    """Return a function that decodes a structure.
+    """Return a function that decodes an instance of the dataclass `kind` by running `steps` in order.
 
-    Each step is either a field's name with its reader, or several names with their struct format.
+    A step reads either one variable-size field, as (name, None, reader), or several fixed-size fields
+    at once, as (names, struct, None).
     """
 
     def read(reader: KafkaMessageReader) -> object:
@@ -289,10 +302,10 @@ def _structure_reader(
 def _structure_writer(
     steps: list[tuple[Callable[[object], Any], struct.Struct | None, Any]], flexible: bool
 ) -> Callable[[_WriteBytes, Any], None]:
-    """Return a function that encodes a structure.
+    """Return a function that encodes a Kafka structure by running `steps` in order.
 
-    Each step has a getter. It is followed either by a field's writer, or by a struct format and
-    whether the getter returns several values.
+    A step writes either one variable-size field, as (getter, None, writer), or fixed-size fields, as
+    (getter, struct, whether the getter returns several values).
     """
 
     def write(put: _WriteBytes, value: object) -> None:

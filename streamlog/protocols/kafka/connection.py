@@ -82,7 +82,10 @@ class KafkaNodeState:
 
 @dataclass(slots=True)
 class _AdmittedRequest:
-    """A request whose API and size were accepted, with the limits that its user's quota sets."""
+    """A Kafka request that has passed the checks of its API key, size and login.
+
+    It carries the request's handler, access rule and any limits from the user's quota.
+    """
 
     api: AnyApi
     rule: AccessRule
@@ -99,7 +102,7 @@ _OpenRequest = tuple[_AdmittedRequest, KafkaRequestFrame]
 
 
 class KafkaServerConnection:
-    """Reads, admits, handles and answers the requests of one Kafka connection."""
+    """One client's Kafka connection. It reads requests, runs their handlers, and responds in order."""
 
     def __init__(
         self,
@@ -156,14 +159,14 @@ class KafkaServerConnection:
         )
 
     def close(self, why: BaseException) -> None:
-        """Close the connection. Only the first reason is kept."""
+        """Close the connection because of `why`. If it is already closing, the earlier reason stays."""
         if self._close_reason is None:
             self._close_reason = why
             self._run_interrupter.reschedule(asyncio.get_running_loop().time())
 
     @property
     def must_log_in(self) -> bool:
-        """Whether the client has yet to complete a login that it needs."""
+        """Whether a login is required and the client has not completed it yet."""
         return self.session.must_log_in
 
     def verify_login(self) -> None:
@@ -171,7 +174,10 @@ class KafkaServerConnection:
         self.session.verify()
 
     def check_timeouts(self, now_ms: float) -> None:
-        """Enforce the time limits on idleness and held memory."""
+        """Close the connection if it has been idle too long, or has held scarce memory too long.
+
+        Memory is scarce while other connections are waiting for the same budget of the node.
+        """
         if now_ms - self._last_active_ms > IDLE_TIMEOUT_MS and not self._is_handling:
             self.close(CloseConnection())
         for budget, since_ms in self._held_since_ms.items():
@@ -325,7 +331,10 @@ class KafkaServerConnection:
     # The steps of an answer. `OpenRequests` calls them for Produce.
 
     def encode_deferred(self, request: _OpenRequest, deferred: DeferredResponse) -> bytes | None:
-        """Encode a deferred response in its current state. Raises CloseConnection."""
+        """Encode a Produce response with its results so far. Raises CloseConnection.
+
+        Return None if the client expects no response.
+        """
         return _encode_response(*request, deferred.response())
 
     def try_send(self, answer: bytes | None) -> bool:
@@ -367,7 +376,7 @@ class KafkaServerConnection:
 
 
 class _CompletedResponse(DeferredResponse):
-    """A Produce response that is already complete, and only waits for the earlier responses."""
+    """A finished Produce response that must wait until the responses to earlier requests are sent."""
 
     def __init__(self, response: Message | None) -> None:
         super().__init__()
@@ -393,7 +402,7 @@ def _encode_response(
 def _apply_quota(
     throttle: KafkaThrottle, usage: QuotaKind, response: Any, least_pause_ms: int
 ) -> None:
-    """Charge a response's records to the user's quota, and set its `throttle_time_ms`."""
+    """Set a response's `throttle_time_ms`, after charging any fetched bytes to the user's quota."""
     if usage is QuotaKind.FETCH:
         partitions = (each for topic in response.responses for each in topic.partitions)
         if size_bytes := sum(len(each.records or b"") for each in partitions):

@@ -167,7 +167,11 @@ _COORDINATOR_CODES: Final = {
 
 
 def kafka_error_code(error: StreamlogError, *, coordinator: bool = False) -> ErrorCode:
-    """Return the error's Kafka code. Set `coordinator` for requests sent to a coordinator."""
+    """Return the Kafka error code for a streamlog error.
+
+    With `coordinator`, return the codes that clients expect from a group or transaction coordinator,
+    such as NOT_COORDINATOR instead of NOT_LEADER_OR_FOLLOWER.
+    """
     reason = error.reason
     if reason is Reason.PERMISSION_DENIED:
         return ErrorCode[f"{error.metadata.get('resource_type', 'CLUSTER')}_AUTHORIZATION_FAILED"]

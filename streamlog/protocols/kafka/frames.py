@@ -39,9 +39,10 @@ class KafkaRequestFrame:
 
     @classmethod
     def decode(cls, kind: type[Message], data: bytes) -> KafkaRequestFrame:
-        """Decode a request. Raises Malformed.
+        """Decode a request's header and body. Raises Malformed.
 
-        Only ApiVersions may have a version that is not served (KIP-511).
+        An unsupported version counts as malformed, except for ApiVersions, which must be answered in any
+        version (KIP-511).
         """
         reader = KafkaMessageReader(data, _HEADER.size)
         if len(data) < _HEADER.size:
@@ -60,7 +61,7 @@ class KafkaRequestFrame:
         return cls(version, correlation_id, client_id, body, reader.element_count)
 
     def encode_response(self, response: Message) -> bytes | None:
-        """Encode the frame of this request's response."""
+        """Encode the response to this request, with the request's version and correlation id."""
         version = self.version if self.version in response.VERSIONS else 0
         has_tags = version in response.FLEXIBLE and response.KEY != ApiVersionsRequest.KEY
         header = self.correlation_id.to_bytes(4, signed=True)
@@ -70,7 +71,10 @@ class KafkaRequestFrame:
 
 
 def peek_acks_and_timeout(start: bytes) -> tuple[int, int]:
-    """Return `acks` and `timeout_ms` from the start of a Produce frame, or (-1, 0) if it has none."""
+    """Read `acks` and `timeout_ms` from a Produce request's first bytes, without decoding the rest.
+
+    Return (-1, 0) if the bytes are too short or malformed.
+    """
     reader = KafkaMessageReader(start)
     try:
         _, version, _, size = _HEADER.unpack(reader.read_bytes(_HEADER.size))
@@ -90,11 +94,18 @@ def peek_acks_and_timeout(start: bytes) -> tuple[int, int]:
 
 
 class BareSaslTokenFrame(KafkaRequestFrame):
-    """A SASL token after SaslHandshake 0. Both sides send tokens as frames without any header."""
+    """A raw SASL token without a Kafka request header.
+
+    After version 0 of SaslHandshake, the client and the node exchange such tokens instead of
+    SaslAuthenticate messages.
+    """
 
     __slots__ = ()
 
     def encode_response(self, response: Message) -> bytes | None:
-        """Return the node's next SASL token, or None for a refusal, which only closes the connection."""
+        """Return the node's next SASL token, or None if the login failed.
+
+        Raw tokens cannot carry an error, so the client only sees its connection close.
+        """
         assert isinstance(response, SaslAuthenticateResponse)
         return None if response.error_code else response.auth_bytes

@@ -55,7 +55,7 @@ _SASL_MESSAGE_PATTERNS: Final = {
 
 
 class KafkaHandshake:
-    """Tracks the version negotiation and the login of one connection."""
+    """Handles one connection's ApiVersions and SASL requests, and tracks the progress of its login."""
 
     def __init__(
         self,

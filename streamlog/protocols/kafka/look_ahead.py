@@ -19,10 +19,17 @@ FRAME_OVERHEAD_BYTES: Final = 256
 
 
 class LookAheadReader:
-    """Reads the frames of one connection, and buffers the frames that `read_ahead_until` has read ahead."""
+    """Reads the requests of one Kafka connection, and can read ahead of a throttled request.
+
+    Reading ahead shows whether a heartbeat is waiting behind that request. The frames in between are
+    buffered, and returned in order.
+    """
 
     def __init__(self, stream: FramedStream, clock: Clock, bytes_by_user: Counter[str]) -> None:
-        """Create the reader. `bytes_by_user` counts the read-ahead bytes of all connections of a node."""
+        """Create the reader.
+
+        `bytes_by_user` is shared by all connections of the node, and counts each user's buffered bytes.
+        """
         self._stream = stream
         self._clock = clock
         self._bytes_by_user = bytes_by_user
@@ -40,7 +47,7 @@ class LookAheadReader:
 
     @property
     def next_frame_arrived_ms(self) -> float:
-        """The time at which the next frame was read ahead, or the current time if it was not."""
+        """The time at which the oldest buffered frame arrived, or the current time if there is none."""
         return self._frames[0][1] if self._frames else self._clock.monotonic_ms()
 
     async def next_frame(self) -> tuple[int, int] | None:
@@ -58,7 +65,7 @@ class LookAheadReader:
         return await self._stream.peek(count)
 
     async def receive(self) -> bytes:
-        """Take the next frame."""
+        """Remove and return the next request frame, from the buffer if it was read ahead."""
         if not self._frames:
             return await self._stream.receive() or b""
         frame, _ = self._frames.popleft()
@@ -66,9 +73,10 @@ class LookAheadReader:
         return frame
 
     async def read_ahead_until(self, keys: Container[int], user: str) -> bool:
-        """Read ahead until a frame has one of these API keys, and then return True.
+        """Buffer incoming requests until one has an API key in `keys`, and then return True.
 
-        Returns False when there is no room for more, or the client has gone. Cancelling loses nothing.
+        Return False if the buffer is full or the client has disconnected. No frame is lost if this is
+        cancelled.
         """
         self._user = user
         while (start := await self._stream.peek(2)) is not None:

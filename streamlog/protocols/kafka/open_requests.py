@@ -28,7 +28,7 @@ class ResponseSender(Protocol[RequestT_contra]):
     """The methods of a connection that `OpenRequests` uses to answer a request."""
 
     def encode_deferred(self, request: RequestT_contra, deferred: DeferredResponse) -> bytes | None:
-        """Encode the response in its current state, or return None if the client expects none."""
+        """Encode a Produce response with its results so far, or return None if none is expected."""
         ...
 
     def try_send(self, answer: bytes | None) -> bool:
@@ -49,7 +49,7 @@ class ResponseSender(Protocol[RequestT_contra]):
 
 
 class OpenRequests(Generic[RequestT]):
-    """The requests of one connection that have started and are not answered yet."""
+    """The queue of a connection's unanswered Produce requests. It sends their responses in order."""
 
     def __init__(self, connection: ResponseSender[RequestT], clock: Clock) -> None:
         self._connection = connection
@@ -67,7 +67,10 @@ class OpenRequests(Generic[RequestT]):
         """Wakes the connection's task when a request was answered."""
 
     def add(self, request: RequestT, deferred: DeferredResponse, size_bytes: int) -> None:
-        """Answer the request after all earlier ones, once it is complete or has timed out."""
+        """Queue a request whose response is not complete yet.
+
+        The response is sent after all earlier ones, once it is complete or its timeout has passed.
+        """
         self._requests.append((request, deferred, self._now_ms() + deferred.timeout_ms, size_bytes))
         self.size_bytes += size_bytes
         deferred.on_complete = self._answer_due_requests
@@ -75,7 +78,10 @@ class OpenRequests(Generic[RequestT]):
             self._answer_due_requests()
 
     async def abandon(self) -> None:
-        """Release all requests without answering them. Their batches may still be stored."""
+        """Drop all requests unanswered, because the connection has ended.
+
+        Their batches may still be committed.
+        """
         self._is_blocked = True
         if self._timer is not None:
             self._timer.cancel()
@@ -84,7 +90,7 @@ class OpenRequests(Generic[RequestT]):
         await self._tasks.stop()
 
     def _answer_due_requests(self) -> None:
-        """Answer the oldest requests, up to the first that is neither complete nor timed out."""
+        """Send responses in request order, stopping at one that is neither complete nor timed out."""
         requests = self._requests
         connection = self._connection
         try:

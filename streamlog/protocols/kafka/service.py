@@ -39,7 +39,7 @@ class KafkaService:
         access: Access,
         counted: Callable[..., CountedCall],
     ) -> None:
-        """Create the service. `counted` counts each connection and request as an open call."""
+        """Create the service. `counted` records each connection and request in the call metrics."""
         self._access = access
         self._count_call = counted
         self._view = parts.cluster.view
@@ -68,11 +68,11 @@ class KafkaService:
         parts.cluster.view.on_policy_changed(self._connections.close_revoked)
 
     def service(self) -> Service:
-        """Return the service for the listeners. Each of its streams is one connection."""
+        """Return the `Service` to register with the node's Kafka listeners, one stream per connection."""
         return Service(SERVICE, {}, {METHOD: self._serve_connection})
 
     async def run_sweeps(self) -> None:
-        """Close overdue connections periodically, until cancelled."""
+        """Periodically close connections that have exceeded a timeout. This runs until cancelled."""
         await self._connections.run_sweeps(SWEEP_INTERVAL_MS)
 
     def _cluster_version(self) -> int:

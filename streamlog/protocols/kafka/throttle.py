@@ -50,7 +50,10 @@ UNACKNOWLEDGED_DEBT_BYTES_MAX: Final = 16 << 20
 
 
 class KafkaThrottle:
-    """Tracks one connection's turn in each of its user's quotas, and delays its requests."""
+    """Enforces a user's quotas on one Kafka connection, by delaying or rejecting its requests.
+
+    The user's connections wait in a line for each quota, so that they share its rate fairly.
+    """
 
     def __init__(
         self,
@@ -70,9 +73,10 @@ class KafkaThrottle:
         """Whether the connection has carried a request that keeps a member or a lease alive."""
 
     async def admit_produce(self, size_bytes: int) -> StreamlogError | None:
-        """Wait for the turn of the next frame, a Produce request. Return its refusal, or None.
+        """Wait until the user's quotas allow the next Produce request, and charge it to them.
 
-        Raises CloseConnection if the client has gone: it will send the records again.
+        Return None, or a quota error if the request cannot wait that long. Raises CloseConnection if the
+        client disconnects meanwhile, because it will send the records again.
         """
         if self._frames.idle_ms >= QUIET_MS:
             self._refusing_until_ms = 0
@@ -100,7 +104,10 @@ class KafkaThrottle:
         return None
 
     async def admit(self, usage: QuotaKind, body: Message) -> bool:
-        """Delay a request other than Produce for the rest of the pause. Return whether it is its turn."""
+        """Delay a request other than Produce until the connection's throttle time has passed.
+
+        The delay is at most SHORT_PAUSE_MS. Return whether the user's quotas allow the request now.
+        """
         if not _settles_leases(body):
             await self._wait_for_turn(
                 usage, min(self._paused_until_ms, self._now_ms() + SHORT_PAUSE_MS)
@@ -111,7 +118,10 @@ class KafkaThrottle:
         return True
 
     def charge(self, usage: QuotaKind, amount: int) -> None:
-        """Charge an amount to the user's quota, and move the connection to the end of its line."""
+        """Charge bytes or calls to the user's quota.
+
+        This connection's next request then waits for everything that the user was charged until now.
+        """
         self.quotas.charge(usage, amount)
         self._line_positions[usage] = self.quotas.end_of_line(usage)
 
@@ -127,7 +137,10 @@ class KafkaThrottle:
         return pause_ms
 
     def _longest_wait(self, usage: QuotaKind) -> tuple[int, QuotaKind]:
-        """Return how long a request with this usage must wait, and the quota that causes the wait."""
+        """Return how many milliseconds a request must wait for the user's quotas, and for which quota.
+
+        Both the quota `usage` and the quota on calls apply.
+        """
         waits = [(self._line_position(each).wait_ms(), each) for each in (usage, QuotaKind.CALL)]
         return max(waits, key=lambda wait: wait[0])
 
@@ -142,7 +155,10 @@ class KafkaThrottle:
             await asyncio.sleep(QUOTA_RECHECK_MS / 1_000)
 
     async def _wait_for_turn(self, usage: QuotaKind, until_ms: float) -> None:
-        """Wait for the turn, but stop at `until_ms` or when the wait could delay a heartbeat."""
+        """Wait until the user's quotas allow this connection's next request, but only until `until_ms`.
+
+        The wait also ends if it could delay a heartbeat behind the request, or the client disconnects.
+        """
         while (wait_ms := min(self._longest_wait(usage)[0], until_ms - self._now_ms())) > 0:
             with suppress(TimeoutError):
                 async with asyncio.timeout(max(1, min(wait_ms, QUOTA_RECHECK_MS)) / 1_000):

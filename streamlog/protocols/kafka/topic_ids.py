@@ -12,12 +12,12 @@ NO_UUID: Final = bytes(16)
 
 
 def kafka_topic_uuid(view: ClusterView, topic_id: int) -> bytes:
-    """Return a topic's id in Kafka's form. This also works for a deleted topic."""
+    """Return the 16-byte UUID by which Kafka clients know a topic. The topic need not exist any more."""
     return topic_uuid(view.cluster_id, topic_id)
 
 
 def native_topic_id(view: ClusterView, uuid: bytes) -> int | None:
-    """Return the native topic id, or None if the UUID is not from this cluster."""
+    """Convert a Kafka topic UUID to streamlog's numeric topic id. Return None for another cluster's."""
     topic_id = int.from_bytes(uuid[8:])
     return topic_id if uuid == kafka_topic_uuid(view, topic_id) else None
 

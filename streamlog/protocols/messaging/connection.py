@@ -36,7 +36,7 @@ LINGER_QUIET_S: Final = 0.05
 HOLD_STEP_BYTES: Final = 128 << 10
 UNREAD_BYTES_MAX: Final = 128 << 20
 NODE_UNREAD_BYTES_MAX: Final = 256 << 20
-"""Above this total of unread output, a client that has been behind for BEHIND_MS is disconnected."""
+"""Above this total of unread output, a client that was behind for BEHIND_MS_MAX is disconnected."""
 BEHIND_MS_MAX: Final = 10_000
 
 RefusalT = TypeVar("RefusalT", bound=MessagingProtocolError)
@@ -75,7 +75,11 @@ class BaseMessagingConnection(ABC, Generic[RefusalT]):
 
     @abstractmethod
     async def _serve(self) -> None:
-        """Log in, call `_open_session`, and handle what `_wait_for_bytes` reads until the client leaves."""
+        """Run the protocol until the client disconnects.
+
+        An implementation logs the client in, calls `_open_session`, and then handles incoming frames,
+        for which it waits with `_wait_for_bytes`.
+        """
 
     @abstractmethod
     def _to_protocol_error(self, error: StreamlogError) -> RefusalT:
@@ -87,23 +91,30 @@ class BaseMessagingConnection(ABC, Generic[RefusalT]):
 
     @abstractmethod
     def _release_adapter_state(self) -> None:
-        """Release the adapter's own state. The output has ended, and the session is closed next."""
+        """Release the protocol-specific state, such as channels or links, when the connection ends.
+
+        Nothing more can be sent by then. The messaging session is closed afterwards.
+        """
 
     @abstractmethod
     def _check_heartbeats(self, client_ms: float, node_ms: float) -> None:
-        """Send a heartbeat or end the connection, given how long each side has sent nothing."""
+        """Send a heartbeat if one is due, or end the connection if the client has been silent too long.
+
+        `client_ms` and `node_ms` say how long ago the client and the node last sent anything.
+        """
 
     @abstractmethod
     def log_closed(self, reason: str) -> None:
-        """Log the protocol's event for a connection that the node has closed."""
+        """Log that the node has closed this connection, under the protocol's own event name."""
 
     # An adapter calls these methods.
 
     async def _log_in_as(self, name: str, secret: str | None, client_id: str) -> str:
-        """Log in as `USER` or `VHOST:USER`, and return the virtual host. Raises StreamlogError.
+        """Log in with a name of the form `USER` or `VHOST:USER`, and return the virtual host to use.
 
-        A name that nobody checks may be any text, such as a MAC address. Its prefix counts only if
-        that virtual host exists, or if nothing follows the colon.
+        If no password has verified the name, it may be any text with colons, such as a MAC address. The
+        part before the last colon is then used only if such a virtual host exists, or if nothing follows
+        that colon. Raises StreamlogError.
         """
         vhost, _, user = name.rpartition(":")
         await self._login.log_in(user, secret, client_id)
@@ -112,12 +123,15 @@ class BaseMessagingConnection(ABC, Generic[RefusalT]):
         return vhost or DEFAULT_VHOST
 
     async def _vhost_or_default(self, name: str) -> str:
-        """Return the name if a virtual host has it, or else the default. Raises StreamlogError."""
+        """Return `name` if that virtual host exists, or else the default one. Raises StreamlogError."""
         is_known = name == DEFAULT_VHOST or await self._resources.sessions.has_vhost(name)
         return name if is_known else DEFAULT_VHOST
 
     async def _open_session(self, vhost: str, details: Mapping[str, str]) -> MessagingSession:
-        """End the login, and open the session as `Sessions.open_session` does. Raises StreamlogError."""
+        """Mark the login as complete, and open the client's messaging session in a virtual host.
+
+        Raises StreamlogError, for example if the user has too many connections.
+        """
         if self.must_log_in and (user := self._login.session.user) and not self._stream.claim(user):
             raise TooManyConnections(user)
         self.must_log_in = False
@@ -128,9 +142,10 @@ class BaseMessagingConnection(ABC, Generic[RefusalT]):
         return self._session
 
     async def _wait_for_bytes(self, size: int) -> bool:
-        """Wait until the buffer has `size` bytes. Return False if the client has disconnected.
+        """Wait until the input buffer has `size` bytes. Return False if the client has disconnected.
 
-        Only the time spent waiting here counts as the client's silence.
+        Heartbeat timeouts count only the time spent in this method, so a busy node does not blame the
+        client.
         """
         self._is_reading = True
         is_filled = await self._stream.fill(size)
@@ -139,9 +154,9 @@ class BaseMessagingConnection(ABC, Generic[RefusalT]):
         return is_filled
 
     async def _wait_for_large_frame(self, size: int) -> None:
-        """Wait for a frame that may be large, and count it against the memory limits meanwhile.
+        """Wait until `size` bytes have arrived, counting them against the memory limits meanwhile.
 
-        Raises MemoryExceeded and HangUp.
+        Raises MemoryExceeded at a limit, and HangUp if the client disconnects.
         """
         holding = ConnectionMemory(self._resources.held_bytes_by_user, self._login.session.user)
         held_bytes = 0
@@ -156,7 +171,7 @@ class BaseMessagingConnection(ABC, Generic[RefusalT]):
         raise HangUp
 
     def end(self, why: RefusalT | HangUp) -> None:
-        """End the connection by interrupting `_serve`. Only the first reason is kept."""
+        """End the connection because of `why`. If it is already ending, the earlier reason stays."""
         if self._close_reason is None and self._run_interrupter is not None:
             self._close_reason = why
             self._run_interrupter.reschedule(asyncio.get_running_loop().time())
@@ -207,9 +222,9 @@ class BaseMessagingConnection(ABC, Generic[RefusalT]):
                 session.close()
 
     async def linger(self) -> None:
-        """Discard the input for a while after a refusal.
+        """After closing with an error, keep reading and discarding the client's input for a short time.
 
-        Closing a socket with unread input resets it, and the client could then miss the reason.
+        Closing a socket with unread input resets it, and the client could then miss the error.
         """
         if self._should_linger and not self.must_log_in:
             with suppress(TimeoutError):
@@ -217,7 +232,10 @@ class BaseMessagingConnection(ABC, Generic[RefusalT]):
                     await self._discard_input()
 
     async def _discard_input(self) -> None:
-        """Read until the client pauses. A protocol whose clients answer a refusal overrides this."""
+        """Read and drop input until the client pauses or disconnects.
+
+        A protocol whose clients acknowledge the close overrides this to wait for that reply.
+        """
         while not self._stream.is_closed:
             self._stream.buffer.clear()
             async with asyncio.timeout(LINGER_QUIET_S):
@@ -246,7 +264,11 @@ class BaseMessagingConnection(ABC, Generic[RefusalT]):
                 self.close(error)
 
     def _close_if_too_slow(self, now_ms: float) -> None:
-        """End the connection if the client has long been behind, and the node is short of memory."""
+        """Disconnect a client that reads too slowly, if the node needs the memory.
+
+        That is when the client's output has been full for BEHIND_MS_MAX, and the unread output of all
+        clients exceeds NODE_UNREAD_BYTES_MAX.
+        """
         self._on_output_changed()
         self._behind_since_ms = self._behind_since_ms or now_ms
         is_late = now_ms - self._behind_since_ms > BEHIND_MS_MAX

@@ -8,7 +8,7 @@ from streamlog.model.errors import Reason, StreamlogError
 
 
 class HangUp(Exception):
-    """Ends a connection without sending the client an error. Its text, if it has any, is logged."""
+    """Raised to end a connection without sending the client an error. Any text in it is logged."""
 
 
 class MessagingProtocolError(Exception):
@@ -26,7 +26,7 @@ class MemoryExceeded(StreamlogError):
 
 
 class TooManyConnections(StreamlogError):
-    """A user has used up its share of a listener's connections."""
+    """A user already has as many connections as its share of the setting `open.connections` allows."""
 
     def __init__(self, user: str) -> None:
         super().__init__(Reason.QUOTA_EXCEEDED, f"{user} has used up its share of open.connections")

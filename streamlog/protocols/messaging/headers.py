@@ -13,7 +13,10 @@ _RESERVED_HEADERS: Final = ("", "CC", "BCC", DELAY_HEADER, PRIORITY_HEADER)
 
 
 def safe_header_name(name: str, protocol: str) -> str:
-    """Return a safe name for a header, by prefixing one that is reserved or invalid in a record."""
+    """Return a client's header name, with the prefix `x-PROTOCOL-` if it is reserved or invalid.
+
+    Reserved names, such as CC, would change how the message is routed or delivered.
+    """
     is_reserved = name in _RESERVED_HEADERS or name.startswith("streamlog.")
     if is_reserved or not name.isprintable() or len(name.encode()) > TEXT_BYTES_MAX:
         return f"x-{protocol}-{quote(name)}"[:TEXT_BYTES_MAX]

@@ -15,7 +15,7 @@ SendMessage: TypeAlias = Callable[[LiveSubscription, DecodedMessage], bool]
 
 
 class PublishOnlyListener:
-    """The listener of a channel without consumers. It reports the numbers of refused messages."""
+    """A listener for a channel that only publishes. It reports rejected messages to a callback."""
 
     def __init__(self, on_refused: Callable[[range, StreamlogError], None]) -> None:
         self._on_refused = on_refused
@@ -31,9 +31,10 @@ class PublishOnlyListener:
 
 
 class LiveMessageSender:
-    """Writes the messages of a connection's live subscriptions to its output, when that has room.
+    """Sends the messages of a connection's Redis or NATS subscriptions, as fast as the client reads.
 
-    `pull` is `ConnectionOutput.call_when_writable` or a wrapper of it.
+    `pull` schedules a callback for when the client can take more. It is
+    `ConnectionOutput.call_when_writable` or a wrapper of it.
     """
 
     def __init__(
@@ -51,7 +52,7 @@ class LiveMessageSender:
 
     @contextmanager
     def paused(self) -> Iterator[None]:
-        """Hold back the messages, so that a reply can go ahead of them."""
+        """Send no subscription messages during a `with` block, so that a command's reply comes first."""
         self._is_paused = True
         try:
             yield
@@ -60,7 +61,10 @@ class LiveMessageSender:
             self._schedule_sending()
 
     async def wait_until_sent(self) -> None:
-        """Wait until the messages that have arrived so far are in the output, ahead of later replies."""
+        """Wait until all subscription messages received so far are in the connection's output buffer.
+
+        A reply that is sent afterwards therefore follows those messages.
+        """
         goal = self._sent_count + self.subscriber.waiting_count
         while self._sent_count < goal:
             await self._progress.wait()

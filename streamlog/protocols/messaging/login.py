@@ -40,10 +40,10 @@ def parse_plain_credentials(response: bytes) -> tuple[str, str]:
 
 
 class MessagingLogin:
-    """The login of one connection.
+    """Authenticates one connection of a messaging protocol, and remembers its user.
 
     Wrong credentials raise a StreamlogError with the status UNAUTHENTICATED. Any other error is
-    temporary, and an adapter must not report it as a refused login, after which clients give up.
+    temporary. A protocol must not report such an error as a failed login, because clients would give up.
     """
 
     def __init__(
@@ -63,7 +63,10 @@ class MessagingLogin:
         self._call = call
 
     async def log_in(self, user: str, secret: str | None, client_id: str = "") -> None:
-        """Log in if the node's settings require it. Without a secret, the certificate is used."""
+        """Authenticate the client if the node's settings require it, or else just note its user name.
+
+        If `secret` is None, the client's TLS certificate is used.
+        """
         self.user = user
         authentication = self._config.authentication
         self.has_verified_name = False
@@ -71,7 +74,10 @@ class MessagingLogin:
             await self.authenticate(secret, client_id)
 
     async def authenticate(self, secret: str | None, client_id: str = "") -> None:
-        """Check a secret or the certificate. A later secret must belong to the same user."""
+        """Verify a password or a token, or the client's TLS certificate if `secret` is None.
+
+        If the connection is already logged in, the new credentials must belong to the same user.
+        """
         call = replace(self._call, method=f"/{self._protocol}/Login", client_id=client_id)
         if secret is None:
             await self.session.authenticate_if_needed(call.method)
@@ -80,7 +86,10 @@ class MessagingLogin:
         self.user = self.session.user
 
     async def authenticate_signature(self, signature: SharedAccessSignature) -> None:
-        """Check a shared access signature. The caller must enforce its resource and its expiry."""
+        """Log in with an Azure Service Bus shared access signature.
+
+        This verifies only the signature. The caller must enforce its resource scope and its expiry time.
+        """
         call = replace(self._call, method=f"/{self._protocol}/Login")
         async with self._logins.wait_for_slot(call):
             identity = self._logins.log_in_by_signature(call, signature)
@@ -89,7 +98,10 @@ class MessagingLogin:
         self.can_expire = True
 
     def session_call(self, client_id: str) -> IncomingCall:
-        """Return the `IncomingCall` with the user's permit, against which the core checks each operation."""
+        """Return an `IncomingCall` with the user's permissions, for opening a messaging session.
+
+        The messaging core checks each operation of that session against those permissions.
+        """
         return self.session.call_for_method(f"/{self._protocol}/Connection", _NO_RULE, client_id)
 
     async def _authenticate_secret(self, call: IncomingCall, secret: str) -> None:

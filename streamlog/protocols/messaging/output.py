@@ -21,7 +21,10 @@ WORK_PER_TURN: Final = 4 << 20
 
 
 class OutputScheduler:
-    """Lets the outputs of all messaging connections of a node take turns at writing."""
+    """Writes the buffered output of a node's messaging connections to their sockets, in turns.
+
+    It yields to the event loop regularly, so a message for thousands of clients does not block the node.
+    """
 
     def __init__(self) -> None:
         self._call_soon = asyncio.get_running_loop().call_soon
@@ -31,14 +34,17 @@ class OutputScheduler:
         """The total size of the output that the node's clients have not read yet."""
 
     def schedule(self, output: ConnectionOutput) -> None:
-        """Queue an output for its turn to write. It must not be queued already."""
+        """Queue a connection's output buffer to be written soon. It must not be queued already."""
         if not self._scheduled_outputs:
             self._call_soon(self._write_scheduled)
         self._scheduled_outputs.append(output)
         output.is_scheduled = True
 
     def count_body_reader(self, body: bytes, change: int) -> None:
-        """Count one more (1) or one fewer (-1) recipient of a shared body, whose memory counts once."""
+        """Add (1) or remove (-1) a client that is being sent a large message body.
+
+        The body counts toward `unread_bytes` only once, however many clients are receiving it.
+        """
         before = self._reader_count_by_body.pop(id(body), 0)
         if after := before + change:
             self._reader_count_by_body[id(body)] = after
@@ -67,9 +73,9 @@ class ConnectionOutput:
     def __init__(
         self, stream: ByteStream, writer: OutputScheduler, on_change: Callable[[], None]
     ) -> None:
-        """Create an output for a stream.
+        """Create the output buffer of one connection.
 
-        `on_change` is called after each write that must wait, and when the client catches up.
+        `on_change` is called after each write that finds the socket full, and when it has room again.
         """
         self._stream = stream
         self._scheduler = writer
@@ -89,12 +95,12 @@ class ConnectionOutput:
 
     @property
     def unread_bytes(self) -> int:
-        """The size of the output that this client has not read, without any shared body."""
+        """How many bytes wait to be sent to this client, excluding a body from `add_shared_body`."""
         return self._stream.unsent_bytes + len(self._frames_after_body)
 
     @property
     def added_bytes(self) -> int:
-        """A number that grows with every frame that is added."""
+        """A running count of added bytes. Compare two readings to see whether frames were added."""
         return self.written_bytes + self._buffered_bytes + len(self._frames_after_body)
 
     def add(self, frames: bytes) -> None:
@@ -119,19 +125,28 @@ class ConnectionOutput:
                 self._sent_callbacks.pop()()
 
     def write_separately(self, frames: Iterable[bytes]) -> None:
-        """Write each frame now, as a WebSocket message of its own. Do not mix this with `call_when_writable`."""
+        """Write each frame now, as a separate WebSocket message.
+
+        A connection that uses this must not use `call_when_writable`.
+        """
         self._write_frames()
         self._write(*frames)
 
     def call_when_writable(self, source: Callable[[], None]) -> None:
-        """Call `source` once, as soon as the client has room. Only `source` may call `add_shared_body`."""
+        """Call `source` once, as soon as the client can take more data.
+
+        `add_shared_body` may be called only from such a callback.
+        """
         if self._on_change is not None:
             self._message_source = source
             if not (self.is_scheduled or self.is_full):
                 self._scheduler.schedule(self)
 
     def add_shared_body(self, start: bytes, body: bytes) -> bool:
-        """Send a frame whose body other clients get too. Return whether the source may add more."""
+        """Send a frame as `start` plus `body`, without copying a large body that many clients receive.
+
+        Return whether the caller may add another message now.
+        """
         if len(body) <= SLICE_BYTES:
             self.add(start + body)
             return self._buffered_bytes < SLICE_BYTES and not self.is_full
@@ -143,7 +158,10 @@ class ConnectionOutput:
         return False
 
     def write_pending(self) -> int:
-        """Write the buffered output, and return the number of bytes written. `OutputScheduler` calls this."""
+        """Write buffered output to the socket, and return how many bytes were written.
+
+        `OutputScheduler` calls this when it is this connection's turn.
+        """
         before = self.written_bytes
         if self._message_source is not None and not (self.is_full or self._shared_body):
             source = self._message_source
@@ -160,7 +178,10 @@ class ConnectionOutput:
         return self.written_bytes - before
 
     def end(self) -> None:
-        """Write the buffered frames, unless a shared body is partly written, and drop all later ones."""
+        """Write the buffered frames, and discard everything that is added from now on.
+
+        If a large message body is only partly written, the buffered frames are dropped too.
+        """
         self._write_frames()
         self._on_change = self._message_source = self._stream.on_writable = None
         if self._shared_body:

@@ -1,7 +1,7 @@
 """Defines the reply addresses with which a client of one protocol answers a client of another.
 
 The property `reply_to` names a queue, and a responder sends to it through the default exchange. A
-requester that listens on a topic has no queue, so its address is TOPIC_REPLY and a routing key.
+requester that listens on a topic has no queue, so its address is TOPIC_REPLY_PREFIX and a routing key.
 """
 
 from __future__ import annotations
@@ -40,7 +40,10 @@ def parse_reply_address(address: str) -> tuple[str, str]:
 
 
 def to_correlation_id(data: bytes) -> str:
-    """Convert correlation data to text. Base64 is used if it is binary or would be read as Base64."""
+    """Convert binary correlation data, as in MQTT 5, to a text correlation id.
+
+    Printable text is kept. Other data, or text that looks already encoded, becomes "base64:" plus Base64.
+    """
     is_plain = (text := to_text(data)).isprintable() and to_correlation_data(text) == data
     return text if is_plain else _BASE64_PREFIX + b64encode(data).decode()
 

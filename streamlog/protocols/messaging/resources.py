@@ -25,7 +25,7 @@ ValueT = TypeVar("ValueT")
 
 @dataclass(frozen=True, slots=True)
 class MessagingResources:
-    """The node's components and limits that the adapters of all messaging protocols share."""
+    """The node's components and memory limits that AMQP, MQTT, Redis and other connections share."""
 
     settings: LiveSettings
     access: Access
@@ -49,7 +49,7 @@ class SmallValueCache(dict[KeyT, ValueT]):
         self._bytes_max = bytes_max
 
     def put_if_small(self, key: KeyT, value: ValueT, size_bytes: int) -> ValueT:
-        """Return the value, and remember it unless its encoded size is large."""
+        """Cache the value if `size_bytes` is within the limit for one entry. Always return the value."""
         if size_bytes <= self._bytes_max:
             if len(self) >= self._entries_max:
                 self.clear()
@@ -58,10 +58,10 @@ class SmallValueCache(dict[KeyT, ValueT]):
 
 
 class ConnectionMemory:
-    """Counts the memory of one connection's partly received messages and open transactions.
+    """Limits the memory of one connection's partly received messages and open transactions.
 
-    At a limit the connection is closed. Waiting would not help, because only further frames of the
-    same connection can release that memory.
+    There is a limit per connection and one per node. Exceeding either raises an error instead of waiting,
+    because only further frames from the same connection could release that memory.
     """
 
     def __init__(self, shares: SharedLimit, user: str) -> None:
@@ -70,7 +70,7 @@ class ConnectionMemory:
         self._held_bytes = 0
 
     def reserve(self, size: int) -> None:
-        """Count bytes as held. Raises MemoryExceeded."""
+        """Count `size` more bytes for this connection. Raises MemoryExceeded if that exceeds a limit."""
         if self._held_bytes + size > HELD_BYTES_MAX:
             full = f"the connection has reached its limit of {HELD_BYTES_MAX}"
         elif not self._shares.may_take(self._user, size):
@@ -83,7 +83,7 @@ class ConnectionMemory:
         raise MemoryExceeded(why)
 
     def assign_to_user(self, user: str) -> None:
-        """Count the held bytes, and all later ones, for the user who has just logged in."""
+        """After a login, count this connection's memory against that user's share of the node's limit."""
         if self._held_bytes:
             self._shares.release(self._user, self._held_bytes)
             self._shares.take(user, self._held_bytes)

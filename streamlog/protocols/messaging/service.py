@@ -21,7 +21,10 @@ def create_connection_service(
     resources: MessagingResources,
     connections: ConnectionTracker,
 ) -> Service:
-    """Return a service in which each stream is one connection, which `connect` creates."""
+    """Return the `Service` that runs each incoming connection of one messaging protocol.
+
+    `connect` creates the protocol's connection object from the client's byte stream.
+    """
 
     async def serve(
         create: Callable[[ByteStream], BaseMessagingConnection[Any]], stream: ByteStream

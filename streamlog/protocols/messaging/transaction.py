@@ -31,7 +31,11 @@ class BufferedTransaction:
     def __init__(
         self, channel: MessagingChannel, holding: ConnectionMemory, *, may_split: bool = False
     ) -> None:
-        """Begin a transaction on a channel. `CommitBundle.commit` explains `may_split`."""
+        """Begin a transaction on a channel.
+
+        With `may_split`, a commit that is too large for the hub of MQTT sessions is stored in parts
+        instead of being refused, as `CommitBundle.commit` describes.
+        """
         self._channel = channel
         self._held_memory = holding
         self._held_bytes = 0
@@ -42,16 +46,19 @@ class BufferedTransaction:
     def add_message(
         self, envelope: Envelope, body: bytes, returned: OnUnroutable | None = None
     ) -> None:
-        """Add a message, if the client may publish it. The channel's listener gets no confirm for it.
+        """Check that the client may publish a message, and buffer it until the commit.
 
-        The commit calls `returned` if the message has no destination.
+        No publisher confirm is sent for it. The commit calls `returned` if the message is unroutable.
         """
         self._channel.publisher.check(envelope)
         self._reserve_memory(ENTRY_OVERHEAD_BYTES + len(record := envelope.serialize_record(body)))
         self._records.append((record, returned))
 
     def add_outcome(self, numbers: Iterable[int], outcome: SettleOutcome) -> None:
-        """Add an outcome for deliveries. The commit skips any that were settled in the meantime."""
+        """Buffer an acknowledgement, rejection or requeue of these deliveries until the commit.
+
+        The commit skips deliveries that were settled in another way in the meantime.
+        """
         added = dict.fromkeys(numbers, outcome)
         self._reserve_memory(
             ENTRY_OVERHEAD_BYTES * sum(each not in self.outcomes for each in added)
@@ -78,10 +85,11 @@ class BufferedTransaction:
     async def commit_with_acks(
         self, acknowledged: Mapping[MessagingChannel, Iterable[int]]
     ) -> bool:
-        """Commit the messages together with the acknowledgements of these deliveries.
+        """Commit the buffered messages, together with acknowledgements of deliveries on several channels.
 
-        The transaction is empty afterwards, and the caller then settles the deliveries. Return False
-        if some acknowledgements take effect only when their channel is flushed.
+        The transaction is empty afterwards, and the caller must then settle those deliveries in their
+        channels. Return False if the commit could not include all acknowledgements. The rest take effect
+        only when their channels are flushed.
         """
         channel = self._channel
         room = 0
@@ -112,7 +120,10 @@ class BufferedTransaction:
         return all(covered)
 
     def discard(self) -> None:
-        """Drop the messages and the outcomes. The deliveries stay unsettled. This may be repeated."""
+        """Roll back: drop the buffered messages and acknowledgements. It is safe to call this again.
+
+        The deliveries stay unacknowledged.
+        """
         self._held_memory.release(self._held_bytes)
         self._records = []
         self.outcomes = {}

@@ -43,7 +43,7 @@ _SUBACK_CODES: Final = b"\x00\x01\x02\x11\x83\x87\x8f\x97"
 class MqttResponseEncoder:
     """Encodes response packets for one client's MQTT version and maximum packet size.
 
-    A method returns b"" if nothing may be sent.
+    A method returns b"" if the packet is too large for the client, or does not exist in its version.
     """
 
     version: int = 0
@@ -76,7 +76,7 @@ class MqttResponseEncoder:
         )
 
     def encode_disconnect(self, error: MqttError) -> bytes:
-        """Return a DISCONNECT, which a server can send only in MQTT 5."""
+        """Encode a DISCONNECT with the error. Return b"" before MQTT 5, where servers cannot send one."""
         code = _DISCONNECT_SUBSTITUTE_CODES.get(error.code, error.code).to_bytes()
         return (
             self._encode_with_reason(packets.DISCONNECT, code, str(error))
@@ -85,7 +85,7 @@ class MqttResponseEncoder:
         )
 
     def encode_ack(self, packet_type: int, packet_id: int, code: int, why: str = "") -> bytes:
-        """Return a PUBACK, PUBREC, PUBREL or PUBCOMP. Before MQTT 5, it always means success."""
+        """Encode a PUBACK, PUBREC, PUBREL or PUBCOMP. The reason code is sent only in MQTT 5."""
         first = 0x62 if packet_type == packets.PUBREL else packet_type << 4
         if not code or self.version < 5:
             return bytes((first, 2, packet_id >> 8, packet_id & 0xFF))
@@ -116,7 +116,7 @@ class MqttResponseEncoder:
     def _encode_with_reason(
         self, packet_type: int, start: bytes, why: str, rest: bytes = b""
     ) -> bytes:
-        """Return a packet with a reason string, which is left out if it does not fit."""
+        """Encode an MQTT 5 packet with `why` as its Reason String, or without it if that is too large."""
         printable = "".join(each if each.isprintable() else "?" for each in why)
         reason = with_size_prefix(encode_properties({"reason_string": printable} if why else {}))
         whole = self._encode_if_fits(packet_type, start + reason + rest)
@@ -149,7 +149,7 @@ class ResponseSequencer:
         """
 
     def send_in_order(self, position: int, data: bytes) -> None:
-        """Send the response to the request at this position, once all earlier responses are sent."""
+        """Send the response to request number `position`, once all earlier responses have been sent."""
         self._ready_responses[position] = data
         while self.response_count + 1 in self._ready_responses:
             self.response_count += 1

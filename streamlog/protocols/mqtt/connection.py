@@ -55,7 +55,7 @@ V3_IN_FLIGHT_MAX: Final = 100
 UNANSWERED_MAX: Final = 2 * RECEIVE_MAX
 """The node stops reading from a client while this many of its packets wait for their responses."""
 WORK_PER_TURN: Final = 64 << 10
-"""A connection yields after this many bytes, and each packet counts as PACKET_WORK more."""
+"""A connection yields after this many bytes, and each packet counts as WORK_PER_PACKET more."""
 WORK_PER_PACKET: Final = 256
 _UNLIMITED: Final = 0xFFFFFFFF
 _CONNACK_LIMITS: Final = {
@@ -70,13 +70,16 @@ _LOG = logging.getLogger(__name__)
 
 
 def create_service(resources: MessagingResources, connections: ConnectionTracker) -> Service:
-    """Return the service for a node's MQTT listeners."""
+    """Return the service that handles each connection to a node's MQTT listeners."""
     connect = partial(MqttConnection, MqttNodeState(resources, connections))
     return create_connection_service(SERVICE, connect, resources, connections)
 
 
 class MqttConnection(BaseMessagingConnection[MqttError]):
-    """One MQTT connection. It is also the listener for the events of its session in the core."""
+    """One MQTT client's connection.
+
+    The messaging core calls its `on_…` methods for confirms, new deliveries and the end of its session.
+    """
 
     # With too many attributes outside of slots, each instance would get a dictionary of 1.6 KB.
     __slots__ = (
@@ -146,7 +149,10 @@ class MqttConnection(BaseMessagingConnection[MqttError]):
         await self._wait_until_stored()  # The will follows the client's last messages.
 
     async def _wait_for_packet(self) -> tuple[int, int]:
-        """Wait for the rest of a packet, and return where its fields start and stop in the buffer."""
+        """Wait until the input buffer has a whole packet, and return the start and end of its body.
+
+        The body is everything after the fixed header.
+        """
         buffer = self._stream.buffer
         size, start = packets.decode_varint(buffer, 1)
         while start > len(buffer):
@@ -229,7 +235,7 @@ class MqttConnection(BaseMessagingConnection[MqttError]):
         )
 
     def _has_client_left(self) -> bool:
-        """Return whether the client has left, and sent nothing after the packets that were read."""
+        """Return whether the client has disconnected, and no unhandled input from it remains."""
         return self._stream.is_closed and not self._stream.buffer
 
     def _hang_up_if_client_left(self) -> None:
@@ -311,7 +317,7 @@ class MqttConnection(BaseMessagingConnection[MqttError]):
         await self._sequencer.wait_for_unanswered_at_most(0)
 
     def _parse_disconnect(self, data: bytes) -> tuple[bool, int | None]:
-        """Return whether a DISCONNECT asks for the will, and its session expiry."""
+        """Parse a DISCONNECT. Return whether to publish the will, and any new session expiry interval."""
         code, properties = requests.decode_reason(DISCONNECT, data, self._encoder.version)
         if (expiry_s := properties.get("session_expiry")) and not self._is_persistent:
             raise protocol_error("DISCONNECT must not set a session expiry if CONNECT had none")

@@ -46,7 +46,7 @@ class MqttDeliverer:
         self._output.call_when_writable(self._send_while_room)
 
     def send_pubrel(self, packet_id: int, was_known: bool) -> None:
-        """Send a PUBREL."""
+        """Answer the client's PUBREC with a PUBREL, which has an error code if the id was unknown."""
         code = MqttReasonCode.SUCCESS if was_known else MqttReasonCode.PACKET_IDENTIFIER_NOT_FOUND
         self._output.add(self._encoder.encode_ack(PUBREL, packet_id, code))
 
@@ -57,7 +57,11 @@ class MqttDeliverer:
                 return
 
     def _send_delivery(self, delivery: MqttDelivery) -> bool:
-        """Send or discard a message, and return whether there is room for another."""
+        """Send a message as a PUBLISH, and return whether the client can take another one now.
+
+        A message above the client's Maximum Packet Size is discarded. A QoS 2 delivery that the client
+        has already received gets a PUBREL instead.
+        """
         version = self._encoder.version
         qos = delivery.qos
         if (message := delivery.message) is None:

@@ -12,7 +12,7 @@ from streamlog.protocols.messaging.errors import MessagingProtocolError
 
 
 class MqttReasonCode(IntEnum):
-    """A reason code of MQTT 5 (section 2.4). Those from 0x80 are failures."""
+    """An MQTT 5 reason code (section 2.4 of the specification). Codes of 0x80 and above are failures."""
 
     SUCCESS = 0x00
     NO_MATCHING_SUBSCRIBERS = 0x10

@@ -49,7 +49,11 @@ _FORWARDED_PROPERTIES: Final = (
 
 
 def to_envelope(client_id: str, flags: int, topic: str, mqtt_properties: Properties) -> Envelope:
-    """Return the envelope of a PUBLISH or a will. Raises MqttError."""
+    """Convert the topic, flags and properties of a PUBLISH or a will to an `Envelope`.
+
+    The envelope has a message's routing key and properties in a form that all protocols share.
+    Raises MqttError.
+    """
     _check_topic(topic)
     if (size := len(topic.encode())) > TEXT_BYTES_MAX:
         why = f"the topic has {size:,} bytes, and the limit is {TEXT_BYTES_MAX}"
@@ -94,7 +98,7 @@ def _map_properties(envelope: Envelope, mqtt_properties: Properties) -> None:
         else:
             headers[CORRELATION_HEADER] = data
     envelope.headers = headers or None
-    # A record does not keep the order of more headers than OWN_HEADERS_MAX.
+    # A record does not keep the order of more headers than SEPARATE_HEADERS_MAX.
     mapped = to_mqtt_properties(envelope) if len(headers) <= SEPARATE_HEADERS_MAX else {}
     if lost := {
         name: mqtt_properties[name]
@@ -105,7 +109,10 @@ def _map_properties(envelope: Envelope, mqtt_properties: Properties) -> None:
 
 
 def to_mqtt_properties(envelope: Envelope) -> Properties:
-    """Return the properties that all MQTT 5 subscribers get with a message of any protocol."""
+    """Convert a message's `Envelope` to MQTT 5 properties, whichever protocol it was published with.
+
+    Properties that differ between subscribers, such as topic aliases, are not included.
+    """
     properties = envelope.properties
     headers = dict(envelope.headers or {})
     found = Properties()

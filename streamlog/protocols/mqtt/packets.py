@@ -63,7 +63,10 @@ _NONZERO_PROPERTIES: Final = ("subscription_identifier", "receive_maximum", "max
 
 
 def decode_varint(data: bytes | bytearray, at: int) -> tuple[int, int]:
-    """Return a varint and its end, or 0 and an end beyond the data if it is not complete."""
+    """Decode the variable byte integer at `at`, and return its value and the position after it.
+
+    If the integer has not arrived completely, return 0 and a position beyond the end of the data.
+    """
     value = 0
     for index, byte in enumerate(data[at : at + 4]):
         value |= (byte & 0x7F) << 7 * index
@@ -75,7 +78,7 @@ def decode_varint(data: bytes | bytearray, at: int) -> tuple[int, int]:
 
 
 def decode_text(data: bytes) -> str:
-    """Decode a string without its length. Raises MqttError."""
+    """Decode an MQTT UTF-8 string whose length prefix has been removed. Raises MqttError if invalid."""
     if (text := data.decode(errors="replace")).encode() != data or "\0" in text:
         raise malformed_error("a string is not valid UTF-8, or contains a null character")
     return text
@@ -89,7 +92,7 @@ class MqttPacketReader:
         self.remaining_bytes = len(data)
 
     def read_bytes(self, size: int) -> bytes:
-        """Read this many bytes."""
+        """Return the next `size` bytes of the packet. Raises MqttError if fewer remain."""
         if size > self.remaining_bytes:
             raise malformed_error(
                 f"a field needs {size} bytes, but only {self.remaining_bytes} remain"
@@ -99,7 +102,10 @@ class MqttPacketReader:
         return self._data[at : at + size]
 
     def read_field(self, kind: int | str) -> Any:
-        """Read a field of one of the kinds in the module's table, or a "pair" of texts."""
+        """Read the next field.
+
+        `kind` is an integer's size in bytes, or "varint", "binary", "text" or "pair" (of two texts).
+        """
         if isinstance(kind, int):
             return int.from_bytes(self.read_bytes(kind))
         if kind == "pair":
@@ -115,7 +121,7 @@ class MqttPacketReader:
         return decode_text(data) if kind == "text" else data
 
     def read_properties(self, packet_type: int) -> Properties:
-        """Read the size of the properties, and the properties."""
+        """Read a length-prefixed MQTT 5 property list, and check that it suits this type of packet."""
         reader = MqttPacketReader(self.read_bytes(self.read_field("varint")))
         found = Properties()
         while reader.remaining_bytes:
@@ -135,13 +141,13 @@ class MqttPacketReader:
         return found
 
     def check_end(self) -> None:
-        """Refuse the packet if it has further bytes."""
+        """Raise MqttError if any bytes remain after the packet's last field."""
         if self.remaining_bytes:
             raise malformed_error(f"a packet has {self.remaining_bytes} bytes after its last field")
 
 
 def check_item_count(what: str, count: int) -> None:
-    """Raise MqttError if a packet has more than ITEMS_MAX of something."""
+    """Raise MqttError if a packet has more than ITEMS_PER_PACKET_MAX user properties or filters."""
     if count > ITEMS_PER_PACKET_MAX:
         raise MqttError(
             MqttReasonCode.PACKET_TOO_LARGE,
@@ -173,7 +179,7 @@ def encode_field(kind: int | str, value: Any) -> bytes:
 
 
 def encode_properties(properties: Properties) -> bytes:
-    """Encode properties without their size."""
+    """Encode MQTT 5 properties, without the length prefix that precedes them in a packet."""
     parts = []
     for name, value in properties.items():
         key, kind = _PROPERTY_BY_NAME[name]
@@ -188,14 +194,14 @@ def with_size_prefix(data: bytes) -> bytes:
 
 
 def encode_packet(packet_type: int, fields: bytes) -> bytes:
-    """Return a whole packet, with the flags that its type must have."""
+    """Prepend MQTT's fixed header (type, required flags and remaining length) to encoded fields."""
     return (packet_type << 4 | REQUIRED_FLAGS.get(packet_type, 0)).to_bytes() + with_size_prefix(
         fields
     )
 
 
 def iter_complete_packets(data: bytearray, at: int = 0) -> Iterator[tuple[int, int, int]]:
-    """Yield the first byte of each complete packet from `at`, and where its fields start and stop."""
+    """Yield (first byte, body start, body end) for each complete packet in `data` from position `at`."""
     while at < len(data):
         first, (size, start) = data[at], decode_varint(data, at + 1)
         if (at := start + size) <= len(data):

@@ -22,7 +22,10 @@ _PINGRESP: Final = packets.encode_packet(packets.PINGRESP, b"")
 
 
 class PingResponder:
-    """Answers one connection's pings. The stream's buffer must begin with the start of a packet."""
+    """Answers one connection's PINGREQ packets, even those queued behind a packet that must wait.
+
+    Whenever it is called, the connection's input buffer must begin at a packet boundary.
+    """
 
     __slots__ = ("_answered_position", "_interval_ms", "_output", "_stream", "_waited_ms")
 
@@ -35,12 +38,15 @@ class PingResponder:
         """The byte position in the whole stream up to which all pings have been answered."""
 
     def answer_ping(self) -> None:
-        """Answer the ping with which the buffer begins, unless `answer_queued_pings` has done that."""
+        """Send a PINGRESP for the PINGREQ at the front of the buffer, unless it was answered early."""
         if self._stream.received_bytes - len(self._stream.buffer) >= self._answered_position:
             self._output.add(_PINGRESP)
 
     def answer_queued_pings(self, *, is_waiting: bool) -> None:
-        """Answer the pings behind the current packet, if it has waited since the previous sweep."""
+        """Answer PINGREQs that are stuck in the input buffer behind a packet that is still waiting.
+
+        The connection calls this periodically. It acts from the second call in a row with `is_waiting`.
+        """
         self._waited_ms = self._waited_ms + SWEEP_INTERVAL_MS if is_waiting else 0
         if self._waited_ms <= SWEEP_INTERVAL_MS or self._output.is_full:
             return

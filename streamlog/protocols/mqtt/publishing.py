@@ -154,7 +154,10 @@ class MqttPublisher:
             self._unconfirmed[publisher.published_count] = position, packet_id, code
 
     def _resolve_topic_alias(self, topic: bytes, data: bytes) -> tuple[bytes, Properties]:
-        """Decode the properties, and apply the topic alias."""
+        """Decode a PUBLISH's properties, and return its real topic together with them.
+
+        If the packet has a topic alias, this records the alias or looks the topic up by it.
+        """
         cache = self._shared.property_cache
         decoded_properties = cache.get(data) or cache.put_if_small(
             data, MqttPacketReader(data).read_properties(PUBLISH), len(data)
@@ -177,7 +180,7 @@ class MqttPublisher:
         return self._topic_aliases[alias], decoded_properties
 
     def on_confirmed(self, numbers: range, refusal: StreamlogError | None) -> None:
-        """Handle the core's confirmation or refusal of QoS 0 and 1 messages, and send their PUBACKs."""
+        """Handle the news that QoS 0 and 1 messages were stored or rejected, and send any PUBACKs."""
         for number in numbers:
             position, packet_id, code = self._unconfirmed.pop(number, (0, 0, 0))
             if refusal is not None:
@@ -207,7 +210,7 @@ class MqttPublisher:
         ]
 
     def handle_pubrel(self, packet_id: int) -> None:
-        """Handle a PUBREL."""
+        """Handle a PUBREL: release the packet id of the QoS 2 message, and then send PUBCOMP."""
         self._unreleased_packet_ids.pop(packet_id, None)
         self._sequencer.request_count += 1
         self._client.release_packet_id(
@@ -219,7 +222,11 @@ class MqttPublisher:
         self._sequencer.send_in_order(position, self._encoder.encode_ack(PUBCOMP, packet_id, code))
 
     def _refuse_message(self, qos: int, position: int, packet_id: int, error: MqttError) -> None:
-        """Report a refused message by a reason code, or close the connection if no code can do that."""
+        """Tell the client that its message was rejected, with a reason code in the PUBACK or PUBREC.
+
+        The connection is closed instead before MQTT 5, and for a temporary error, so that the client
+        sends the message again. A rejected QoS 0 message is only counted and logged.
+        """
         code = error.code
         why = str(error)
         call = self._call

@@ -40,7 +40,7 @@ CLIENT_REASON_CODES: Final = {
 
 
 class ConnectWill(NamedTuple):
-    """The will in a CONNECT, which is published if the client leaves without withdrawing it."""
+    """The will message of a CONNECT. It is published if the client leaves without a normal DISCONNECT."""
 
     flags: int
     """The QoS and the retain flag, as the first byte of a PUBLISH would have them."""
@@ -51,7 +51,7 @@ class ConnectWill(NamedTuple):
 
 @dataclass(slots=True)
 class ConnectPacket:
-    """The fields of a CONNECT after its protocol version."""
+    """A decoded CONNECT packet, without its protocol name and version."""
 
     clean_start: bool
     keep_alive_s: int
@@ -63,7 +63,7 @@ class ConnectPacket:
 
 
 def read_version(reader: MqttPacketReader) -> tuple[int, bool]:
-    """Return the protocol level with which a CONNECT begins, and whether the client is a bridge."""
+    """Read the start of a CONNECT. Return the protocol level, and whether the client is a bridge."""
     name = reader.read_field("text")
     byte = int(reader.read_field(1))
     level = byte & ~_BRIDGE_FLAG
@@ -76,7 +76,7 @@ def read_version(reader: MqttPacketReader) -> tuple[int, bool]:
 
 
 def read_connect(reader: MqttPacketReader, version: int) -> ConnectPacket:
-    """Read the rest of a CONNECT."""
+    """Read the fields of a CONNECT that follow the protocol version, which `read_version` has read."""
     flags = reader.read_field(1)
     keep_alive_s = reader.read_field(2)
     will = None
@@ -99,7 +99,7 @@ def read_connect(reader: MqttPacketReader, version: int) -> ConnectPacket:
 
 
 def check_connect(connect: ConnectPacket, version: int) -> None:
-    """Refuse a well-formed CONNECT that a node does not accept."""
+    """Raise MqttError if a CONNECT asks for enhanced authentication, or has an invalid client id."""
     if "authentication_method" in connect.properties:
         why = "enhanced authentication is not supported; send a password or a token as the password"
         raise MqttError(MqttReasonCode.BAD_AUTHENTICATION_METHOD, why)
@@ -112,7 +112,10 @@ def check_connect(connect: ConnectPacket, version: int) -> None:
 
 
 def split_publish(flags: int, data: bytes, version: int) -> tuple[bytes, int, bytes, bytes]:
-    """Return the topic, packet id, properties (empty if there are none) and payload, undecoded."""
+    """Split a PUBLISH into its topic, packet id, properties and payload.
+
+    The topic and the properties stay encoded. The properties are b"" if there are none.
+    """
     if flags & 6 == 6 or flags & 14 == packets.DUP:
         raise malformed_error("a PUBLISH has QoS 3, or has QoS 0 and the DUP flag")
     topic_end = 2 + int.from_bytes(data[:2])
@@ -139,7 +142,10 @@ def decode_packet_id(data: bytes) -> int:
 
 
 def decode_reason(packet_type: int, data: bytes, version: int) -> tuple[int, Properties]:
-    """Decode the optional end of a DISCONNECT, or of an acknowledgement of a message."""
+    """Decode the reason code and properties of a DISCONNECT, PUBACK, PUBREC, PUBREL or PUBCOMP.
+
+    Both are optional, and default to success and no properties.
+    """
     reader = MqttPacketReader(data)
     code = reader.read_field(1) if version == 5 and reader.remaining_bytes else 0
     properties = (
@@ -156,7 +162,7 @@ def decode_filters(
 ) -> list[SubscribeOptions | MqttError]:
     """Decode the topic filters of a SUBSCRIBE or UNSUBSCRIBE, given the data after its packet id.
 
-    A filter that is refused on its own is returned as an error.
+    A filter that is too long appears in the list as an MqttError, so that only that filter fails.
     """
     reader = MqttPacketReader(data)
     filters = list[SubscribeOptions | MqttError]()
@@ -174,7 +180,10 @@ def decode_filters(
 
 
 def with_bridge_options(topic_filter: SubscribeOptions) -> SubscribeOptions:
-    """Add a bridge's options to a filter: its own messages do not return, and retain flags are kept."""
+    """Return a subscription with the options for an MQTT bridge: No Local and Retain As Published.
+
+    A shared subscription does not get No Local, which MQTT forbids for it.
+    """
     return topic_filter._replace(no_local=not topic_filter.group, retain_as_published=True)
 
 

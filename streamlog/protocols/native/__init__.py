@@ -2,6 +2,7 @@
 
 - `log` produces and fetches batches (LogService).
 - `records` publishes and subscribes to single records (RecordService).
+- `transactions` begins, commits and aborts transactions (TransactionService).
 - `admin` administers topics and nodes (AdminService).
 - `access` administers users and permissions (AccessService).
 - `messaging` administers exchanges, their queues and connections (MessagingService).

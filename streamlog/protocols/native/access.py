@@ -39,7 +39,7 @@ class AccessService:
         self._login_handler = login
 
     def service(self, handlers: HandlerFactory) -> Service:
-        """Return AccessService for the listeners."""
+        """Return the gRPC `Service` that maps each AccessService method to its handler."""
         return Service(
             "streamlog.v1.AccessService",
             unary={
@@ -67,7 +67,10 @@ class AccessService:
         return response
 
     async def describe_access(self, request: pb.DescribeAccessRequest) -> pb.DescribeAccessResponse:
-        """Return a page of entries, sorted by key (AIP-158)."""
+        """Return one page of the users, API keys, roles, ACLs and quotas, without their secrets.
+
+        The entries are sorted by key, and paged as in AIP-158.
+        """
         size = effective_page_size(request.page_size, ENTRIES_PER_CALL_MAX)
         after = decode_token(request.page_token, "DescribeAccess") or ""
         entries = self._entries
@@ -80,7 +83,10 @@ class AccessService:
     async def alter_access(
         self, call: IncomingCall, request: pb.AlterAccessRequest
     ) -> pb.AlterAccessResponse:
-        """Commit the change. It is in force on every node that the response does not list."""
+        """Add or remove users, API keys, roles, ACLs and quotas, and wait for the nodes to apply that.
+
+        The response lists the nodes that have not confirmed the change. It is in force on all others.
+        """
         if not 1 <= (count := len(request.put) + len(request.remove)) <= ENTRIES_PER_CALL_MAX:
             raise StreamlogError(
                 Reason.INVALID_REQUEST,

@@ -48,7 +48,10 @@ from streamlog.transactions.transactions import TransactionCoordinators
 
 
 class NativeApi:
-    """The gRPC services of a node, and the periodic survey that feeds their metric history."""
+    """Builds, starts and stops all public gRPC services of a node.
+
+    It also samples consumer group lag and queue metrics periodically, for GetMetricHistory.
+    """
 
     def __init__(
         self,
@@ -160,7 +163,7 @@ class NativeApi:
         ]
 
     def start(self) -> None:
-        """Accept calls from now on. The node must know its metadata."""
+        """Start accepting gRPC calls. Call this only after the node has loaded the cluster metadata."""
         surveys = run_periodically(
             self._survey_groups_and_queues, lambda: self._settings.current.groups_survey_ms
         )
@@ -169,7 +172,7 @@ class NativeApi:
         self._handlers.start_accepting()
 
     async def stop(self) -> None:
-        """Refuse new calls. Streams that are open end with the listener."""
+        """Refuse new calls, and stop the background tasks. Open streams end when the listener closes."""
         self._handlers.stop_accepting()
         await self.records.stop()
         await self._messaging.stop()

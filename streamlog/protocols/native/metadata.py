@@ -38,7 +38,10 @@ class MetadataService(CallerBoundService):
     def handshake(
         self, request: log_service_pb2.HandshakeRequest
     ) -> log_service_pb2.HandshakeResponse:
-        """Agree on a version. Raises UNSUPPORTED_VERSION, INVALID_REQUEST."""
+        """Agree on a protocol version and features with a client, and report the node's size limits.
+
+        Raises UNSUPPORTED_VERSION or INVALID_REQUEST.
+        """
         low = request.min_protocol_version
         high = request.max_protocol_version
         if not 1 <= low <= high:
@@ -106,7 +109,7 @@ class MetadataService(CallerBoundService):
             return log_service_pb2.TopicMetadata(name=name, error=to_proto(error))
 
     def _batch_bytes_max(self, allowed: int) -> int:
-        """Limit an allowed batch size to what fits into a message to this node."""
+        """Return the batch size limit `allowed`, capped at the node's limit for one gRPC message."""
         return min(allowed, self._settings.current.message_bytes)
 
     def topic_metadata(self, topic: Topic) -> log_service_pb2.TopicMetadata:
@@ -183,7 +186,10 @@ class MetadataService(CallerBoundService):
 
 
 def _record_age_max_ms(config: TopicConfig) -> int:
-    """Return the greatest age at which a new record is still retained, or 0 for no limit."""
+    """Return how old a new record's timestamp may be before retention would delete it at once.
+
+    Return 0 if there is no such limit.
+    """
     keeps_all = (
         config.effective_retention_ms == UNLIMITED or config.message_timestamp_type == "append"
     )

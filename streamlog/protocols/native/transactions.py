@@ -24,7 +24,7 @@ from streamlog.v1 import transaction_service_pb2 as pb
 
 
 class TransactionService:
-    """Answers transactional producers with the coordinators on this node."""
+    """The gRPC service with which native producers initialize, commit and abort transactions."""
 
     def __init__(
         self,
@@ -46,7 +46,7 @@ class TransactionService:
         self._catalogs = catalogs
 
     def service(self, handlers: HandlerFactory) -> Service:
-        """Return TransactionService for the listeners."""
+        """Return the gRPC `Service` that maps each TransactionService method to its handler."""
         unary = handlers.unary_with_call
         return Service(
             "streamlog.v1.TransactionService",

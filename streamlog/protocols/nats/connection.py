@@ -33,16 +33,16 @@ NATS_VERSION: Final = "2.9.10"
 """The version of nats-server that the node reports and imitates. Clients choose their features by it."""
 PING_INTERVAL_MS: Final = 120_000
 UNANSWERED_PINGS_MAX: Final = 2
-"""A silent client gets a PING every PING_MS, and is disconnected if it ignores this many."""
+"""A silent client gets a PING every PING_INTERVAL_MS, and is disconnected if it ignores this many."""
 WORK_PER_TURN: Final = 64 << 10
-"""A connection yields after this many bytes, and each operation counts as OPERATION_WORK more."""
+"""A connection yields after this many bytes, and each operation counts as WORK_PER_OPERATION more."""
 WORK_PER_OPERATION: Final = 256
 
 _LOG = logging.getLogger(__name__)
 
 
 def create_service(resources: MessagingResources, connections: ConnectionTracker) -> Service:
-    """Return the service for a node's NATS listeners."""
+    """Return the service that handles each connection to a node's NATS listeners."""
     plain = create_connection_service(
         SERVICE, partial(NatsConnection, resources), resources, connections
     )
@@ -158,7 +158,7 @@ class NatsConnection(BaseMessagingConnection[NatsError]):
                 self._output.add(b"+OK\r\n")
 
     def _require_session(self) -> MessagingSession:
-        """Raise HangUp if the connection was ended during a wait."""
+        """Return the messaging session. Raises HangUp if the connection has ended meanwhile."""
         if self._close_reason is not None or self._session is None:
             raise HangUp
         return self._session
@@ -170,14 +170,14 @@ class NatsConnection(BaseMessagingConnection[NatsError]):
         self._announce_nodes_if_changed()
 
     def _announce_nodes_if_changed(self) -> None:
-        """Send the addresses of the cluster's nodes, if the client does not know them."""
+        """Send an INFO with the addresses of the cluster's nodes, if they differ from those last sent."""
         urls = self._resources.sessions.listener_addresses(listener := self.call.listener)
         if self._accepts_info_updates and len(urls) > 1 and urls != self._announced_urls:
             self._announced_urls = urls
             self._output.add(_encode_info(self._resources, listener, connect_urls=urls))
 
     def _announce_lame_duck_mode(self) -> None:
-        """Announce NATS's "lame duck mode" with an INFO that lists only the other nodes."""
+        """Tell the client that this node is stopping ("lame duck mode"), and list the other nodes."""
         self._announced_urls = urls = self._resources.sessions.listener_addresses(
             listener := self.call.listener
         )

@@ -30,21 +30,24 @@ _INVALID_IN_HEADER_NAME: Final = re.compile(r"[^\w!#$%&'*+.^`|~-]|^$", re.ASCII)
 
 
 def subject_to_key(subject: bytes) -> str:
-    """Return the routing key of a subject."""
+    """Convert a NATS subject to a routing key. This escapes `#`, a wildcard in binding keys."""
     if "#" not in (text := to_text(subject)):
         return text
     return ".".join(_LITERAL_HASH if each == "#" else each for each in text.split("."))
 
 
 def key_to_subject(key: str) -> bytes:
-    """Return a valid subject for any routing key."""
+    """Convert a routing key to a NATS subject, with "_" for white space and for empty tokens."""
     if _LITERAL_HASH in key:
         key = ".".join("#" if each == _LITERAL_HASH else each for each in key.split("."))
     return _INVALID_IN_SUBJECT.sub("_", key).encode(errors="replace")
 
 
 def subject_to_pattern(subject: bytes) -> tuple[str, str]:
-    """Convert a subscription's subject to the core's match kind and binding key. Raises NatsError."""
+    """Convert a subscription's subject to a match type (EXACT or WORDS) and a binding key.
+
+    The wildcard `>` becomes `*.#`. Raises NatsError for an invalid subject.
+    """
     tokens = (key := subject_to_key(subject)).split(".")
     if "" in tokens or ">" in tokens[:-1]:
         raise NatsError("Invalid Subject")
@@ -54,7 +57,11 @@ def subject_to_pattern(subject: bytes) -> tuple[str, str]:
 
 
 def to_envelope(subject: bytes, reply: bytes, headers: bytes, client_id: str = "") -> Envelope:
-    """Return the envelope of a published message. Raises StreamlogError."""
+    """Convert a NATS message's subject, reply subject and headers to an `Envelope`.
+
+    The envelope has a message's routing key and properties in a form that all protocols share.
+    Raises StreamlogError.
+    """
     envelope = Envelope(TOPIC_EXCHANGE, key := subject_to_key(subject), {"qos": 0})
     if key.startswith(QUEUE_REPLY_PREFIX):
         envelope.exchange, envelope.routing_key = "", unquote(key.removeprefix(QUEUE_REPLY_PREFIX))
@@ -85,7 +92,7 @@ def _map_headers(envelope: Envelope, block: bytes) -> None:
 
 
 def encode_headers(envelope: Envelope) -> bytes:
-    """Return the encoded headers of a message of any protocol, which are empty if it has none."""
+    """Encode a message's NATS header block, whichever protocol it was published with, or return b""."""
     if envelope.protocol_details.startswith(
         ORIGINAL_PREFIX
     ):  # Like nats-server, this passes on any bytes.
@@ -106,7 +113,7 @@ def encode_headers(envelope: Envelope) -> bytes:
 
 
 def encode_msg_parts(envelope: Envelope, headers: bytes, body: bytes) -> tuple[bytes, bytes]:
-    """Return the parts of a MSG or an HMSG before and after the subscription's id."""
+    """Encode a MSG or HMSG as two parts, between which the caller inserts the subscription's id."""
     subject = key_to_subject(envelope.routing_key)
     reply = b""
     if address := envelope.properties.get("reply_to"):

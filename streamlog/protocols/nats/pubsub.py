@@ -35,7 +35,10 @@ _JETSTREAM_HEADER: Final = re.compile(rb"\nNats-(Msg-Id:|Expected-)")
 
 
 class NatsPubSub:
-    """Handles PUB, SUB and UNSUB for one connection. A NatsError from it does not end the connection."""
+    """Handles PUB, SUB and UNSUB for one connection.
+
+    A NatsError from its methods is sent to the client, but does not end the connection.
+    """
 
     def __init__(
         self,
@@ -60,7 +63,7 @@ class NatsPubSub:
         """The envelope of the previous message. Reusing it saves routing it again."""
 
     async def subscribe(self, subject: bytes, group: bytes, sid: bytes) -> None:
-        """Add a subscription, unless its id is in use."""
+        """Handle SUB. If the subscription id `sid` is already in use, this does nothing."""
         kind, key = messages.subject_to_pattern(subject)
         if len(sid) > SID_BYTES_MAX:
             raise NatsError(f"Invalid Subscription: its id exceeds {SID_BYTES_MAX} bytes")
@@ -84,7 +87,7 @@ class NatsPubSub:
                 del self._subscription_by_sid[sid]
 
     async def wait_until_may_publish(self, subject: bytes) -> None:
-        """Wait until all nodes know the earlier subscriptions, and flow control allows publishing."""
+        """Wait until all nodes know this client's subscriptions, and flow control allows publishing."""
         if not self._subscriber.is_announced:
             await self._subscriber.wait_until_announced()
         await self._subscriber.wait_until_routable(messages.subject_to_key(subject))
@@ -92,9 +95,10 @@ class NatsPubSub:
             await self._session.flow.wait_until_may_publish()
 
     def publish(self, subject: bytes, reply: bytes, headers: bytes, body: bytes) -> None:
-        """Send a message, or answer a request that nobody else can answer.
+        """Publish a message.
 
-        No topic stores a request that is answered here, because its client may repeat it.
+        If it is a JetStream request, or a request without responders, the node itself sends an error
+        reply. Such a request is not stored in any bound topic, because the client may repeat it.
         """
         tokens = subject.split(b".")
         if self._options.pedantic and not {b"", b"*", b">"}.isdisjoint(tokens):
@@ -115,7 +119,10 @@ class NatsPubSub:
             self._send_own_reply(reply, _NO_RESPONDERS, b"")
 
     async def flush(self) -> None:
-        """Wait until all operations so far have taken effect, and waiting messages are sent."""
+        """Wait until the client's earlier operations have taken effect, and its deliveries are sent.
+
+        The connection calls this before it answers a PING.
+        """
         await self._publisher.wait_until_stored()
         if not self._subscriber.is_announced:
             await self._subscriber.wait_until_announced()
@@ -128,19 +135,26 @@ class NatsPubSub:
         return self._previous_envelope
 
     def _has_no_responder(self, request: Envelope, reply: bytes, tokens: list[bytes]) -> bool:
-        """Return whether nobody can answer a request, and its client wants to be notified of that."""
+        """Return whether to send the "no responders" status for a request.
+
+        That is when nobody can receive the request, and the client has enabled the status and listens on
+        the reply subject.
+        """
         if not self._options.no_responders or (all(tokens) and self._has_receiver(request)):
             return False
         return bool(self._subscriber.matching_subscriptions(messages.subject_to_key(reply)))
 
     def _has_receiver(self, request: Envelope) -> bool:
-        """Return whether a client of any protocol may receive a request. A bound topic does not count."""
+        """Return whether a client of any protocol could receive, and so answer, this request.
+
+        A topic that only stores the message does not count.
+        """
         if request.exchange and self._subscriber.has_receivers(request.routing_key):
             return True
         return any(to.kind not in (LIVE, TOPIC) for to in self._publisher.route_checked(request))
 
     def _send_own_reply(self, reply: bytes, headers: bytes, body: bytes) -> None:
-        """Send the node's own reply, which only the requesting connection gets."""
+        """Answer a request on the node's own behalf. Only this connection gets the reply."""
         for subscription in self._subscriber.matching_subscriptions(
             key := messages.subject_to_key(reply)
         )[:1]:
@@ -174,7 +188,10 @@ def _deliver(
 def _close_for_unstored_message(
     end: Callable[[NatsError], None], _: range, error: StreamlogError
 ) -> None:
-    """End the connection, because a later PONG would tell the client that all is stored."""
+    """End the connection after a published message could not be stored.
+
+    NATS has no acknowledgements, and the client would take the next PONG to mean that all is stored.
+    """
     end(NatsError(f"Message Not Stored: {error.message}", code=error.reason))
 
 

@@ -35,9 +35,10 @@ _ARGUMENT_PATTERNS: Final = {
 
 
 class NatsError(MessagingProtocolError):
-    """A NATS error. The client gets only `text`, because clients compare that with known errors.
+    """An error for a NATS client. `text` is sent in an -ERR line, and `detail` is only logged.
 
-    Most clients never reconnect after an unknown error. So an error without a text is only logged.
+    Clients compare the text with the errors that they know, and most never reconnect after an unknown
+    one. So an error after which they should reconnect has an empty `text`, and nothing is sent for it.
     """
 
     def __init__(self, text: str, detail: str = "", code: Reason = Reason.INVALID_REQUEST) -> None:
@@ -57,7 +58,10 @@ class NatsOperation(NamedTuple):
     end: int
 
     def payload(self, buffer: bytearray) -> tuple[bytes, bytes]:
-        """Return the headers and the body, once the buffer reaches to `end`. Raises NatsError."""
+        """Return the headers and the body of a PUB or HPUB. Raises NatsError.
+
+        The whole operation must be in the buffer, which means at least `end` bytes.
+        """
         if not buffer.startswith(b"\r\n", stop := self.end - 2):
             raise NatsError(
                 UNKNOWN_OPERATION, "a payload does not have the size that was announced"
@@ -66,7 +70,10 @@ class NatsOperation(NamedTuple):
 
 
 def peek_operation(buffer: bytearray) -> NatsOperation | None:
-    """Return the first operation, or None if its line is incomplete. Raises NatsError."""
+    """Parse the first operation in the buffer without removing it. Raises NatsError.
+
+    Return None if its first line has not arrived completely.
+    """
     limit = CONNECT_BYTES_MAX if buffer.startswith((b"C", b"c")) else LINE_BYTES_MAX
     if not (end := buffer.find(b"\n", 0, limit) + 1):
         if len(buffer) >= limit:
@@ -93,7 +100,7 @@ def peek_operation(buffer: bytearray) -> NatsOperation | None:
 
 @dataclass(frozen=True, slots=True)
 class NatsConnectOptions:
-    """The options of CONNECT. The defaults also apply to a client that sends none."""
+    """The options in a NATS client's CONNECT. A client that sends no CONNECT gets the defaults."""
 
     verbose: bool = True
     pedantic: bool = True

@@ -67,7 +67,11 @@ class MultiCommandQueue:
 def split_into_steps(
     commands: list[QueuedCommand], table: Mapping[str, RedisCommand]
 ) -> list[list[QueuedCommand]]:
-    """Divide commands into steps. A step with several commands is committed as one transaction."""
+    """Group the commands of a MULTI into steps that run one after another.
+
+    Two or more consecutive transactional writes form one step, together with any PUBLISH among them,
+    and are committed as one transaction. Every other command is a step of its own.
+    """
     steps: list[list[QueuedCommand]] = []
     for joins, group in groupby(
         commands, lambda c: c[0] == PUBLISH or table[c[0]].is_transactional

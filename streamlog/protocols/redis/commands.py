@@ -28,16 +28,16 @@ StateT = TypeVar("StateT")
 
 @dataclass(frozen=True, slots=True)
 class DeferredReply:
-    """The deferred reply to a write that has begun.
+    """The reply to a write command that has started but is not committed yet.
 
-    `result` is called once, unless the connection ends.
+    The connection awaits `result` once to get the reply, unless the connection ends first.
     """
 
     result: Callable[[], Awaitable[Reply]]
 
     @classmethod
     def from_count(cls, count: Callable[[], int]) -> DeferredReply:
-        """Return a deferred integer reply. `count` is called, without waiting, when the reply is due."""
+        """Return a deferred reply whose integer value is read from `count` when it is sent."""
 
         async def result() -> Reply:
             return count()
@@ -49,7 +49,7 @@ class DeferredReply:
 class RedisCommand:
     """The handler and properties of one Redis command.
 
-    Tables list it under a lower-case name such as "xadd" or "xgroup|create".
+    The `COMMANDS` tables list it under its lower-case name, such as "xadd" or "xgroup|create".
     """
 
     run: Callable[[RedisCommandContext, list[bytes]], Awaitable[Reply | DeferredReply]]
@@ -89,39 +89,44 @@ class RedisCommandContext(Protocol):
 
     @property
     def session(self) -> MessagingSession:
-        """The messaging session, which exists for every command without the flag `no_auth`."""
+        """The client's messaging session. It may be missing only in commands flagged `no_auth`."""
 
     @property
     def output(self) -> ConnectionOutput:
-        """The connection's output, for messages that are not replies."""
+        """The connection's output buffer, for data that is not a handler's returned reply."""
 
     @property
     def has_disconnected(self) -> bool:
-        """Whether the client is gone, so that nothing should be taken from a queue for it."""
+        """Whether the client has disconnected. Messages must then not be consumed on its behalf."""
 
     def get_or_create_state(self, create: Callable[[RedisCommandContext], StateT]) -> StateT:
-        """Return the session's state object that `create` makes, creating it on first use.
+        """Return this connection's instance of a state class, such as `MultiCommandQueue`.
 
-        Its `close` method, if it has one, is called when the session ends.
+        `create` is both the lookup key and the factory that is called on first use. If the object has a
+        `close` method, that is called when the session ends.
         """
 
     def blocking(self, timeout_s: float) -> AbstractAsyncContextManager[None]:
-        """Return a context for a blocking wait, which ends silently after the timeout (0 means never).
+        """Return a context manager for the wait of a blocking command, such as BLPOP.
 
-        The command is cancelled if the client leaves. During EXEC, the context ends at its first wait.
+        The block ends without an error after `timeout_s` (0 means never), or at its first wait if it runs
+        inside EXEC. If the client disconnects, the command is cancelled.
         """
 
     async def run_queued_commands(self, commands: list[tuple[str, list[bytes]]]) -> None:
-        """Run commands, given by name and arguments, and send their replies as one array."""
+        """Run the commands that were queued since MULTI, and send their replies as one array."""
 
     def call_when_writable(self, source: Callable[[], None]) -> None:
-        """Call `source` once the client has room, but never in the middle of the reply to EXEC."""
+        """Call `source` once the client can take more data, but never in the middle of EXEC's reply."""
 
     async def log_in(self, user: str = "", secret: str | None = None) -> None:
-        """Check the secret, or check that no secret is needed, and open the session."""
+        """Authenticate the client, and open its messaging session.
+
+        Without a `secret`, this succeeds only if the connection needs no password.
+        """
 
     def reset(self) -> None:
-        """Return the connection to the state in which it began."""
+        """Handle RESET: close the session with its subscriptions, and switch back to RESP2."""
 
 
 def parse_integer(word: bytes, error: str = NOT_INTEGER_ERROR) -> int:
@@ -132,7 +137,7 @@ def parse_integer(word: bytes, error: str = NOT_INTEGER_ERROR) -> int:
 
 
 def display_text(word: bytes) -> str:
-    """Return the start of an argument as text, for an error message."""
+    """Decode the first 128 bytes of a command argument, for quoting in an error message."""
     return word[:128].decode(errors="backslashreplace")
 
 

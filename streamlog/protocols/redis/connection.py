@@ -44,11 +44,11 @@ from streamlog.protocols.redis.resp import RedisError, Reply
 SERVICE: Final = "Redis"
 PENDING_REPLIES_MAX: Final = 1_000
 PENDING_BYTES_MAX: Final = 1 << 20
-"""A pipeline waits for its pending replies after this many bytes of arguments, or OWED_MAX commands."""
+"""A pipeline waits for its replies after this many argument bytes, or PENDING_REPLIES_MAX commands."""
 BLOCKED_INPUT_BYTES: Final = 1 << 20
 """How far to read beyond a blocking command, in order to see the end of the connection."""
 WORK_PER_TURN: Final = 64 << 10
-"""A connection yields after this many bytes, and each command counts as COMMAND_WORK more."""
+"""A connection yields after this many bytes, and each command counts as WORK_PER_COMMAND more."""
 WORK_PER_COMMAND: Final = 256
 
 _WRONG_PASSWORD: Final = "WRONGPASS invalid username-password pair or user is disabled."  # noqa: S105
@@ -56,7 +56,7 @@ _LOG = logging.getLogger(__name__)
 
 
 def create_service(resources: MessagingResources, connections: ConnectionTracker) -> Service:
-    """Return the service for a node's Redis listeners."""
+    """Return the service that handles each connection to a node's Redis listeners."""
     return create_connection_service(
         SERVICE, partial(RedisConnection, resources), resources, connections
     )
@@ -173,7 +173,7 @@ class RedisConnection(BaseMessagingConnection[RedisError]):
             return RedisError.from_error(error)
 
     async def _send_pending_replies(self) -> None:
-        """Wait for the pending replies, and send them in order."""
+        """Wait for the pipelined commands to finish, and send their replies in order."""
         pending = self._pending_replies
         self._pending_replies = []
         self._pending_bytes = 0
@@ -248,7 +248,10 @@ class RedisConnection(BaseMessagingConnection[RedisError]):
         self._output.call_when_writable(self._send_messages_unless_in_exec)
 
     async def _run_as_transaction(self, bundle: CommitBundle, step: list[QueuedCommand]) -> None:
-        """Run commands as one transaction. As in Redis, a malformed one does not stop the others."""
+        """Run several write commands of a MULTI, and commit them atomically.
+
+        As in Redis, a command with invalid arguments fails alone. Any other error fails them all.
+        """
         await self._send_pending_replies()
         await self.session.flow.wait_until_may_publish()
         self.bundle = bundle
@@ -298,7 +301,10 @@ class RedisConnection(BaseMessagingConnection[RedisError]):
         self._has_used_secret = bool(secret and self._user)
 
     async def _switch_session(self, vhost: str, user: str, *, is_implicit: bool) -> None:
-        """Open a session, unless the login has only renewed the credentials of the present one."""
+        """After a login, replace the messaging session with one for this user and virtual host.
+
+        The current session is kept if it already has the same user and virtual host.
+        """
         if self._session is not None and (vhost, user) == (self._session.vhost, self._user):
             return
         if self.subscription_count:

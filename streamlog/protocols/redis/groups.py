@@ -51,7 +51,11 @@ _Handler = Callable[[RedisCommandContext, list[bytes]], Awaitable[Reply]]
 
 
 def _with_missing_group_reply(run: _Handler, no_group: str | int, no_key: str = "") -> _Handler:
-    """Wrap a handler with its reply for a missing group, which is a number or the text of an error."""
+    """Wrap a command handler so that it gives Redis's reply if the consumer group does not exist.
+
+    `no_group` is that reply: an integer, or the text of an error. `no_key`, if given, is the error to use
+    if the stream does not exist either.
+    """
 
     async def handler(client: RedisCommandContext, words: list[bytes]) -> Reply:
         try:
@@ -147,7 +151,7 @@ def _entries_reply(entries: list[StreamEntry], *, ids_only: bool = False) -> Rep
 def _parse_xreadgroup_options(
     words: list[bytes],
 ) -> tuple[dict[bytes, list[bytes]], list[bytes], list[bytes]]:
-    """Return the options of XREADGROUP with their values, its keys, and its ids."""
+    """Parse XREADGROUP's arguments into its options, its stream keys, and the id for each key."""
     options = {}
     at = 0
     while (option := words[at].upper() if at + 1 < len(words) else b"") != b"STREAMS":

@@ -33,7 +33,7 @@ _NOT_POSITIVE_ERROR: Final = "ERR value is out of range, must be positive"
 
 
 async def _checked_list_name(client: RedisCommandContext, key: bytes, verb: str) -> str:
-    """Check the permission and the type of a key, and return it as text."""
+    """Return a list's key as text, after checking the user's permission and that it is no stream."""
     lists = client.session.lists
     streams = client.session.streams
     lists.queues.check(name := decode_utf8(key, "key"), verb)
@@ -112,9 +112,9 @@ def _begin_pop(client: RedisCommandContext, end: ListEnd) -> ListPop:
 
 
 def _send_pop_reply(client: RedisCommandContext, pop: ListPop, reply: Reply) -> Reply:
-    """Write a pop's reply, and remove its elements from the list only once the reply is sent.
+    """Send the reply of an LPOP or similar, and remove its elements from the list once it is sent.
 
-    All earlier replies have been sent already.
+    This writes directly to the output, which is safe because all earlier replies have been sent.
     """
     client.output.add_with_callback(resp.encode(reply, client.resp_version), pop.acknowledge)
     pop.elements.clear()

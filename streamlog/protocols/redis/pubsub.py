@@ -34,7 +34,7 @@ ItemT = TypeVar("ItemT")
 
 
 class RedisSubscriptions:
-    """A connection's subscriptions, by their kind and then by their channel or pattern."""
+    """One connection's SUBSCRIBE channels and PSUBSCRIBE patterns, and the sender of their messages."""
 
     def __init__(self, client: RedisCommandContext) -> None:
         self.deliveries = LiveMessageSender(

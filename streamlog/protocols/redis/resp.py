@@ -49,7 +49,7 @@ class RedisError(MessagingProtocolError):
 
 @dataclass(frozen=True, slots=True)
 class EncodedReply:
-    """A reply that is already encoded. `resp3` is given only if it differs."""
+    """A reply as ready-made bytes in RESP2. `resp3` is set only if the RESP3 encoding differs."""
 
     resp2: bytes
     resp3: bytes = b""
@@ -65,7 +65,7 @@ Bytes and text are bulk strings. A mapping is a map in RESP3, and a flat array i
 
 
 def status_reply(text: str) -> EncodedReply:
-    """Return a simple string, such as OK."""
+    """Return a reply of RESP's "simple string" type, such as +OK."""
     return EncodedReply(b"+%b\r\n" % text.encode())
 
 
@@ -81,7 +81,7 @@ NO_REPLY: Final = EncodedReply(b"")
 
 
 def encode(reply: Reply, version: int) -> bytes:
-    """Return a reply in RESP2 or RESP3."""
+    """Encode a reply in RESP2 or RESP3, depending on `version`."""
     if isinstance(reply, str):
         reply = reply.encode(errors="surrogateescape")
     if isinstance(reply, bytes):
@@ -103,7 +103,10 @@ def encode(reply: Reply, version: int) -> bytes:
 
 
 class RedisCommandLimits(NamedTuple):
-    """The size limits of a command, and the adjective that Redis's error uses when one is exceeded."""
+    """The limits on a command's argument count and size, which are lower before the login.
+
+    `error_adjective` begins Redis's error for an exceeded limit, as in "invalid bulk length".
+    """
 
     arguments: int
     argument_bytes: int
@@ -127,9 +130,10 @@ class RespDecoder:
         """The memory of the arguments that were parsed so far for an incomplete command."""
 
     def take_command(self, buffer: bytearray, limits: RedisCommandLimits) -> list[bytes] | None:
-        """Remove the next command from the buffer, and return its words, of which there may be none.
+        """Remove the next command from the buffer, and return its name and arguments as a list.
 
-        Return None if the command is incomplete. Raises RedisError.
+        The list is empty for a blank command. Return None if the command has not arrived completely.
+        Raises RedisError.
         """
         if not self._expected_word_count:
             if not buffer.startswith(b"*"):

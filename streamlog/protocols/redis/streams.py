@@ -40,7 +40,10 @@ _SPECIAL_IDS: Final = {b"-": FIRST_ID, b"+": LAST_ID}
 
 
 def parse_id(word: bytes, missing_offset: int = 0) -> EntryId:
-    """Return an id, whose second part may be missing. Raises RedisError."""
+    """Parse a stream entry id such as "1700000000000-3". Raises RedisError.
+
+    If the part after the dash is left out, it is `missing_offset`.
+    """
     found = _ENTRY_ID_PATTERN.fullmatch(word)
     parsed = found and EntryId(int(found[1]), int(found[2] or missing_offset))
     if not parsed or max(parsed) > LAST_ID.offset:
@@ -49,7 +52,10 @@ def parse_id(word: bytes, missing_offset: int = 0) -> EntryId:
 
 
 def parse_range(low: bytes, high: bytes) -> tuple[EntryId, EntryId]:
-    """Return the inclusive bounds of a range, in which "(" excludes an id. Raises RedisError."""
+    """Parse the start and end of a range of stream ids, as in XRANGE, into inclusive bounds.
+
+    "-" and "+" are the lowest and highest id, and the prefix "(" excludes an id. Raises RedisError.
+    """
     first = _SPECIAL_IDS.get(low) or parse_id(low.removeprefix(b"(")).plus(
         1 if low.startswith(b"(") else 0
     )
@@ -62,7 +68,10 @@ def parse_range(low: bytes, high: bytes) -> tuple[EntryId, EntryId]:
 
 
 def entry_reply(entry: StreamEntry) -> Reply:
-    """Encode a stream entry as its id and its fields. This skips `encode`, because replies have many."""
+    """Encode a stream entry as a RESP array of its id and its fields.
+
+    This builds the bytes directly for speed, because one reply can have many entries.
+    """
     at = bytes(entry.id)
     fields = [b"$%d\r\n%b\r\n" % (len(each), each) for each in entry.fields]
     return EncodedReply(
@@ -87,7 +96,11 @@ async def _check_is_not_list(client: RedisCommandContext, key: bytes) -> None:
 
 
 def _parse_trim_options(words: list[bytes]) -> tuple[StreamTrim | None, bool, list[bytes]]:
-    """Parse the options after a key. Return the trim, whether NOMKSTREAM is absent, and the rest."""
+    """Parse the options that follow the key in XADD or XTRIM.
+
+    Return the MAXLEN or MINID limit (or None), whether a missing stream may be created, and the remaining
+    arguments.
+    """
     trim = None
     limit = None
     may_create = True

@@ -21,7 +21,10 @@ _COMMANDS_WITH_SUBCOMMANDS: Final = {name.partition("|")[0] for name in COMMANDS
 
 
 def find_command(words: list[bytes]) -> tuple[str, list[bytes]]:
-    """Return a command's name in the table, and its arguments. Raises RedisError."""
+    """Identify a command and check its number of arguments. Raises RedisError.
+
+    Return its key in COMMANDS, such as "xgroup|create", and the arguments after its name.
+    """
     name = first = display_text(words[0]).lower()
     if first in _COMMANDS_WITH_SUBCOMMANDS and len(words) > 1:
         if (name := f"{first}|{display_text(words[1]).lower()}") not in COMMANDS:
@@ -43,7 +46,10 @@ def find_command(words: list[bytes]) -> tuple[str, list[bytes]]:
 
 
 def check_allowed_for_subscriber(name: str) -> None:
-    """Refuse a command whose reply a subscriber could mistake for a message in RESP2."""
+    """Raise RedisError if a RESP2 client with subscriptions may not run this command.
+
+    In RESP2 such a client could mistake the command's reply for a published message.
+    """
     if not name.endswith("subscribe") and name not in ("ping", "quit", "reset"):
         raise RedisError(
             f"ERR Can't execute '{name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT /"

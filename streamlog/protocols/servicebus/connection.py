@@ -85,7 +85,7 @@ _HTTP_REFUSAL: Final = (
 
 
 def create_service(resources: MessagingResources, connections: ConnectionTracker) -> Service:
-    """Return the service for a node's Service Bus listeners."""
+    """Return the service that handles each connection to a node's Service Bus listeners."""
     return create_connection_service(
         SERVICE, partial(ServiceBusConnection, resources), resources, connections
     )
@@ -165,7 +165,10 @@ class ServiceBusConnection(Amqp1Connection):
         return ServiceBusSession(client, channel, frame, self)
 
     async def respond(self, address: str, operation: str, body: Any) -> Response:
-        """Carry out a request to `$cbs` or `$management`. Raises Amqp1Error and StreamlogError."""
+        """Handle a request to `$cbs` (token login) or `$management`, and return the response's body.
+
+        Raises Amqp1Error and StreamlogError.
+        """
         assert self._client is not None
         if address == CBS_ADDRESS and operation == "put-token":
             await self._handle_put_token(self._client, _parse_token(body))
@@ -264,7 +267,10 @@ class ServiceBusConnection(Amqp1Connection):
 
 @contextmanager
 def _with_login_advice(why: str = "") -> Iterator[None]:
-    """Add advice about the connection string to a refused login. `why` replaces the node's reason."""
+    """Catch a failed login in the `with` block, and add advice on the connection string to its error.
+
+    `why`, if given, replaces the error's original message.
+    """
     try:
         yield
     except StreamlogError as error:

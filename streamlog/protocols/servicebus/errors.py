@@ -14,12 +14,12 @@ NO_TRANSACTIONS: Final = "transactions are not supported; send and settle withou
 
 
 def argument_error(why: str) -> Amqp1Error:
-    """Return the error for a wrong argument."""
+    """Return Service Bus's `argument-error`, for an invalid argument in a request or a message."""
     return Amqp1Error(Amqp1Condition.ARGUMENT_ERROR, why)
 
 
 def not_allowed_error(why: str) -> Amqp1Error:
-    """Return the error for an operation that does not suit its entity."""
+    """Return the `not-allowed` error, for an operation such as sending to a subscription."""
     return Amqp1Error(Amqp1Condition.NOT_ALLOWED, why)
 
 
@@ -31,7 +31,11 @@ def lock_lost_error() -> Amqp1Error:
 
 @contextmanager
 def translate_missing_entity(entity: str, *, is_topic: bool = False) -> Iterator[None]:
-    """Translate a missing queue in the block into the error text that Azure's SDKs search for."""
+    """Convert UNKNOWN_QUEUE from the `with` block into the not-found error that Azure's SDKs recognize.
+
+    With `is_topic`, the error says instead that a client must receive from one of the topic's
+    subscriptions.
+    """
     try:
         yield
     except StreamlogError as error:

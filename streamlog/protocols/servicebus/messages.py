@@ -53,12 +53,12 @@ _DEATH_HEADERS: Final = ("x-death", "x-first-death-", "x-last-death-")
 
 
 def to_core_session_name(session_id: str | None) -> str | None:
-    """Return the core's name for a session id."""
+    """Return the name under which a Service Bus session id is stored. The empty id becomes "$empty"."""
     return EMPTY_SESSION_NAME if session_id == "" else session_id
 
 
 def split_batch(data: bytes, message_format: int | None) -> list[bytes]:
-    """Return the messages of a transfer. A batch has one in each section of its body."""
+    """Split a transfer's payload into encoded messages: one, or several if it is a Service Bus batch."""
     if not message_format:
         return [data]
     if message_format != BATCH_FORMAT:
@@ -72,7 +72,10 @@ def split_batch(data: bytes, message_format: int | None) -> list[bytes]:
 def decode_incoming(
     data: bytes, address: Address, now_ms: int, user: str
 ) -> tuple[Envelope, bytes]:
-    """Convert a client's message to an envelope and a body. Raises Amqp1Error and StreamlogError."""
+    """Convert a Service Bus message to the `Envelope` and the body that the messaging core stores.
+
+    Raises Amqp1Error and StreamlogError.
+    """
     message = MessageSections(data, may_end_with_annotations=True)
     if (
         late_at := message.trailing_annotations_at
@@ -136,7 +139,10 @@ class EnqueuedBusMessage(NamedTuple):
 def encode_outgoing(
     stored: EnqueuedBusMessage, queue_ttl_ms: int | None, lock: MessageLock | None = None
 ) -> bytes:
-    """Encode a message of any protocol, with the annotations that the broker sets."""
+    """Encode a stored message for a Service Bus receiver, whichever protocol it was published with.
+
+    This adds the broker's annotations, such as the sequence number, enqueue time and lock token.
+    """
     envelope = Envelope.from_record(stored.record)
     body = stored.record.value
     delivery_annotations = dict[Any, Any]()

@@ -27,7 +27,10 @@ _OUTCOME_BY_STATUS: Final[dict[str, SettleOutcome]] = {
 
 
 def property_changes(outcome: SettleOutcome, properties: dict[Any, Any] | None) -> Table | None:
-    """Return the application properties that a settlement adds to its message."""
+    """Convert the properties that a client wants to set on a message while settling it to headers.
+
+    Raises Amqp1Error unless the message is being dead-lettered, the only case that allows this.
+    """
     changes = {name: each for name, each in (properties or {}).items() if each is not None}
     if changes and outcome != "rejected":
         raise unsupported_error(

@@ -68,7 +68,7 @@ class BusReceiverLink(ConsumerLink):
         return await self.channel.consume(queue.name, attach.name[:200], has_positions=True)
 
     def new_lock_lost_error(self) -> Amqp1Error:
-        """Return the error for settling a message that this link no longer holds."""
+        """Return the error for a client that settles a message after losing its lock."""
         return lock_lost_error()
 
     def _lock_message(self, number: int) -> MessageLock:

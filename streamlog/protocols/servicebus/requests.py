@@ -54,7 +54,10 @@ Responder = Callable[[str, str, Any], Awaitable[Response]]
 
 @dataclass(frozen=True, slots=True)
 class ManagementRequest:
-    """A request to an entity's `$management`. Its methods raise Amqp1Error."""
+    """A request to the `$management` address of a Service Bus queue, topic or subscription.
+
+    Its methods raise Amqp1Error.
+    """
 
     client: Amqp1ConnectionContext
     entity: str
@@ -65,11 +68,14 @@ class ManagementRequest:
 
     @property
     def session(self) -> MessagingSession:
-        """The connection's session of the core."""
+        """The connection's `MessagingSession`, which is unrelated to Service Bus's message sessions."""
         return self.client.session
 
     def argument(self, name: str, kind: type, default: Any = ...) -> Any:
-        """Return an argument of this type, which is required unless it has a default."""
+        """Return a named value from the request's body, and check that it has the type `kind`.
+
+        A missing value is an error, unless a default is given.
+        """
         if (value := self.body.get(name)) is None and default is not ...:
             return default
         if not isinstance(value, kind):
@@ -77,7 +83,7 @@ class ManagementRequest:
         return value
 
     def list_argument(self, name: str, kind: type) -> list[Any]:
-        """Return the elements of a required list or array."""
+        """Return a required list from the request's body, and check that its elements are of `kind`."""
         value = self.body.get(name)
         found = value.elements if isinstance(value, Array) else value
         if not (isinstance(found, list) and all(isinstance(each, kind) for each in found)):

@@ -104,7 +104,7 @@ async def _enumerate_rules(request: ManagementRequest) -> Response:
 
 
 async def _topic_and_rules(request: ManagementRequest) -> tuple[str, list[CatalogBinding]]:
-    """Return the subscription's topic and its rules."""
+    """Return the topic of the subscription that a request addresses, and that subscription's rules."""
     if (topic := topic_of_subscription(request.entity)) is None:
         raise not_allowed_error(
             f"{request.entity!a:.260} is not a subscription, so it has no rules"

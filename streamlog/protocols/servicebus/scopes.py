@@ -21,7 +21,10 @@ SCOPES_MAX: Final = 4_096
 
 
 def scope_of(signature: SharedAccessSignature) -> str:
-    """Return the address that a signature names, or "" for the namespace. Raises Amqp1Error."""
+    """Return the path of the queue or topic that a shared access signature grants access to.
+
+    Return "" if it covers the whole namespace. Raises Amqp1Error.
+    """
     scope = entity_name(signature.resource)
     if len(scope.removesuffix(MANAGEMENT_SUFFIX).encode()) > TEXT_BYTES_MAX:
         raise argument_error(
@@ -31,9 +34,9 @@ def scope_of(signature: SharedAccessSignature) -> str:
 
 
 class SignatureScopes:
-    """The addresses that a connection's verified signatures cover, with their expiry times.
+    """The queue and topic paths that a connection's shared access signatures cover, with their expiry.
 
-    All of the signatures were made with the same API key.
+    All of the signatures have been verified, and were made with the same API key.
     """
 
     def __init__(self, key_id: str) -> None:
@@ -45,7 +48,7 @@ class SignatureScopes:
         return bool(self._expiries_ms)
 
     def add(self, scope: str, expires_at_ms: int) -> None:
-        """Add a scope, or renew it. Raises Amqp1Error."""
+        """Allow a path until `expires_at_ms`, or extend its expiry. Raises Amqp1Error at SCOPES_MAX."""
         if scope not in self._expiries_ms and len(self._expiries_ms) >= SCOPES_MAX:
             raise limit_exceeded_error(SCOPES_MAX, "signed resources for a connection")
         self._expiries_ms[scope] = max(expires_at_ms, self._expiries_ms.get(scope, 0))
@@ -57,7 +60,7 @@ class SignatureScopes:
         return any(self._expiries_ms.get(each, 0) > now_ms for each in ("", *paths))
 
     def drop_expired(self, now_ms: float) -> bool:
-        """Forget the signatures that have expired, and return whether there may have been any."""
+        """Forget the expired signatures. Return False if certainly none has expired, and else True."""
         if now_ms < self._first_expiry_ms:
             return False
         self._expiries_ms = {key: at for key, at in self._expiries_ms.items() if at > now_ms}

@@ -26,9 +26,9 @@ from streamlog.protocols.servicebus.messages import MESSAGE_BYTES_MAX, decode_in
 
 
 async def resolve_destination(client: Amqp1ConnectionContext, entity: str) -> Address:
-    """Return the address of the queue with this name, or else of the topic.
+    """Return the address for sending to `entity`: a queue, or a topic if no queue has that name.
 
-    Raises an error unless the client may send to it.
+    Raises an error if it does not exist, or if the client may not send to it.
     """
     if is_dead_letter_queue(entity) or topic_of_subscription(entity):
         raise not_allowed_error(
@@ -46,7 +46,10 @@ async def resolve_destination(client: Amqp1ConnectionContext, entity: str) -> Ad
 async def decode_messages(
     client: Amqp1ConnectionContext, address: Address, batch: list[bytes]
 ) -> list[tuple[Envelope, bytes]]:
-    """Validate messages, and convert them to envelopes and bodies. Raises Amqp1Error, StreamlogError."""
+    """Validate encoded Service Bus messages, and convert each to an `Envelope` and a body.
+
+    Raises Amqp1Error and StreamlogError.
+    """
     core = client.session.core
     messages = []
     queue = core.mirror.topology.queues.get((client.session.vhost, address.key))
@@ -65,7 +68,10 @@ async def decode_messages(
 
 
 class BusIncomingLink(IncomingLink):
-    """A link on which the client sends, with the behaviour that the SDKs expect of one."""
+    """The base class of the links on which a Service Bus client sends messages or requests.
+
+    The node always settles such transfers first, because Azure's Python SDK waits for that.
+    """
 
     async def handle_attach(self, frame: Composite) -> None:
         await super().handle_attach(frame)
@@ -78,7 +84,7 @@ class BusIncomingLink(IncomingLink):
 class BusSenderLink(BusIncomingLink, NullChannelListener):
     """A link on which a Service Bus client sends to one queue or topic.
 
-    It is the listener of its own channel of the core.
+    It publishes on its own channel in the messaging core, and reports each confirm to the client.
     """
 
     message_bytes_max = MESSAGE_BYTES_MAX

@@ -60,11 +60,11 @@ class BusSessionOwner(Protocol):
         """Raise Amqp1Error unless the connection has sent a token for this address."""
 
     async def respond(self, address: str, operation: str, body: Any) -> Response:
-        """Carry out a request to `$cbs` or `$management`."""
+        """Handle a request to `$cbs` (token login) or `$management`, and return the response's body."""
 
 
 class _RefusedLink(Amqp1Link):
-    """A link that exists only to report why it cannot be attached."""
+    """A placeholder for a link whose attach must fail. It sends the client the stored error."""
 
     def __init__(self, window: SessionWindow, handle: int, refusal: Amqp1Error) -> None:
         super().__init__(window, handle)
@@ -78,7 +78,11 @@ class _RefusedLink(Amqp1Link):
 
 
 class _SettlementAnswer(NamedTuple):
-    """The pending answer to a settlement: `state` if `is_committed` turns out true, or else `refusal`."""
+    """The reply that the node owes a client for completing, abandoning or dead-lettering messages.
+
+    The reply is the delivery state `state` if `is_committed` resolves to True, or else the error
+    `refusal`.
+    """
 
     first: int
     last: int
@@ -103,13 +107,13 @@ class ServiceBusSession(AmqpSession):
         self._tasks = TaskOwner(partial(_end_for_defect, client), handles_defects=True)
 
     def receivers_of(self, entity: str) -> list[BusReceiverLink]:
-        """Return the open links on which the client receives from an entity."""
+        """Return this session's open links that receive from the queue or subscription `entity`."""
         self._client.work_since_yield += len(self._links)
         found = [each for each in self._links.values() if isinstance(each, BusReceiverLink)]
         return [each for each in found if each.entity == entity and not each.is_ended]
 
     def protected_addresses(self) -> list[str]:
-        """Return the addresses of the open links that need a token."""
+        """Return the addresses of this session's open links, except `$cbs`, which needs no token."""
         handles = (handle for handle, link in self._links.items() if not link.is_ended)
         return [self._addresses[each] for each in handles if each in self._addresses]
 

@@ -57,7 +57,10 @@ _CONDITION_BY_REASON: Final = {
 
 
 class SessionReceiver(BusReceiverLink):
-    """A link on which a client receives one message session. The session's lock covers its messages."""
+    """A link on which a Service Bus client receives, in order, the messages with one session id.
+
+    The client locks the whole message session, so its messages have no lock timeouts of their own.
+    """
 
     attaches_slowly = True
     held_session: LockedSession | None = None
@@ -126,7 +129,7 @@ class SessionReceiver(BusReceiverLink):
 
 
 def _requested_session_id(source: Composite) -> str | None:
-    """Return the id of the session that a source asks for, or None for the next available one."""
+    """Return the session id in a link's session filter, or None to accept any available session."""
     for name in source.filter.keys() - {SESSION_FILTER}:
         raise unsupported_error(f"the filter {name!a:.60} is not supported; use a rule instead")
     if isinstance(wanted := source.filter[SESSION_FILTER], DescribedValue):

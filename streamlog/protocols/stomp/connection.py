@@ -44,21 +44,21 @@ SERVICE: Final = "STOMP"
 RECEIPTS_MAX: Final = 1_000
 HEART_BEAT_MS_MIN: Final = 2 * SWEEP_INTERVAL_MS
 WORK_PER_TURN: Final = 64 << 10
-"""A connection yields after this many bytes, and each frame counts as FRAME_WORK more."""
+"""A connection yields after this many bytes, and each frame counts as WORK_PER_FRAME more."""
 WORK_PER_FRAME: Final = 512
 
 _LOG = logging.getLogger(__name__)
 
 
 def create_service(resources: MessagingResources, connections: ConnectionTracker) -> Service:
-    """Return the service for a node's STOMP listeners."""
+    """Return the service that handles each connection to a node's STOMP listeners."""
     return create_connection_service(
         SERVICE, partial(StompConnection, resources), resources, connections
     )
 
 
 class StompError(MessagingProtocolError):
-    """The content of an ERROR frame, with the receipt that the refused frame has asked for."""
+    """An error to send as a STOMP ERROR frame, with the `receipt` header of the frame that caused it."""
 
     def __init__(self, error: StreamlogError, receipt: str | None = None) -> None:
         super().__init__(error.message)
@@ -67,7 +67,10 @@ class StompError(MessagingProtocolError):
 
 
 class StompConnection(BaseMessagingConnection[StompError]):
-    """One STOMP connection. It is the listener of one channel of the core."""
+    """One STOMP client's connection.
+
+    It uses one channel in the messaging core, which calls it with deliveries and confirms.
+    """
 
     # These exist only while `_is_connected`.
     _channel: MessagingChannel
@@ -203,7 +206,10 @@ class StompConnection(BaseMessagingConnection[StompError]):
             raise HangUp
 
     async def _send_receipts(self) -> None:
-        """Wait for the frames that have asked for receipts, and answer them. Raises StompError."""
+        """Send the pending RECEIPT frames, once their messages and acknowledgements are stored.
+
+        Raises StompError if a message was rejected.
+        """
         if self._pending_receipts:
             try:
                 await self._channel.publisher.wait_until_stored()

@@ -50,7 +50,10 @@ class StompFrame:
     body: bytes = b""
 
     def text_header(self, *names: str, default: str | None = None) -> str:
-        """Return a header's value, which must be short. Without a default, the header is required."""
+        """Return the value of the first of these headers that is present, or else `default`.
+
+        Raises StreamlogError if the value exceeds ID_LENGTH_MAX, or if it is missing without a default.
+        """
         for name in names:
             if (value := self.headers.get(name)) is not None:
                 if len(value) > ID_LENGTH_MAX:
@@ -63,7 +66,7 @@ class StompFrame:
         return default
 
     def int_header(self, *names: str, end: int = 1 << 62, unit: str = "") -> int:
-        """Return a header that is a whole number below `end`, or 0 if it is absent."""
+        """Parse a header as an integer from 0 to `end` - 1. Return 0 if the header is absent."""
         value = self.text_header(*names, default="0").strip()
         if not (value.isdecimal() and int(value) < end):
             raise invalid_frame_error(
@@ -72,7 +75,7 @@ class StompFrame:
         return int(value)
 
     def bool_header(self, *names: str, default: bool = False) -> bool:
-        """Return a header that is true or false."""
+        """Parse a header whose value must be "true" or "false". Return `default` if it is absent."""
         if (value := self.text_header(*names, default=str(default)).lower()) not in (
             "true",
             "false",
@@ -174,7 +177,7 @@ def _unescape(found: re.Match[str]) -> str:
 
 
 def encode(version: str, command: str, headers: dict[str, str], body: bytes = b"") -> bytes:
-    """Return a frame, escaped for this version."""
+    """Encode a STOMP frame, escaping its headers as this STOMP version requires."""
     values = _ESCAPES[version or "1.0"]
     names = _ESCAPES[max(version, "1.1")]
     lines = [f"{name.translate(names)}:{each.translate(values)}" for name, each in headers.items()]

@@ -16,7 +16,7 @@ from streamlog.protocols.messaging.replies import parse_reply_address, to_reply_
 from streamlog.protocols.stomp.frames import StompFrame, invalid_frame_error
 
 TEXT_BODY_MARKER: Final = b"text:"
-"""The envelope's `original` for a message without content-length, which ActiveMQ treats as text."""
+"""The `protocol_details` of a message without content-length, which ActiveMQ treats as text."""
 _TEXT_PROPERTY_BY_HEADER: Final = {
     "content-type": "content_type",
     "content-encoding": "content_encoding",
@@ -41,7 +41,10 @@ _UNFORWARDED_HEADERS: Final = frozenset((
 
 
 def to_envelope(frame: StompFrame, address: Address, now_ms: int) -> Envelope:
-    """Return the envelope of a SEND. Raises StreamlogError."""
+    """Convert a SEND frame's destination and headers to an `Envelope`. Raises StreamlogError.
+
+    The envelope has a message's routing key and properties in a form that all protocols share.
+    """
     frame_headers = frame.headers
     properties = dict[str, Any]()
     headers = Table()
@@ -80,7 +83,10 @@ def to_envelope(frame: StompFrame, address: Address, now_ms: int) -> Envelope:
 
 
 def to_stomp_headers(envelope: Envelope, body: bytes) -> dict[str, str]:
-    """Return the headers that all subscribers get with a message of any protocol."""
+    """Convert a message's `Envelope` to STOMP headers, whichever protocol it was published with.
+
+    Headers that differ between subscribers, such as `subscription`, are not included.
+    """
     properties = envelope.properties
     own = envelope.headers or {}
     headers = {
@@ -99,7 +105,7 @@ def to_stomp_headers(envelope: Envelope, body: bytes) -> dict[str, str]:
 
 
 def to_destination(exchange: str, key: str) -> str:
-    """Return the destination with which a client would send to an exchange and a key."""
+    """Convert an exchange and a routing key to a STOMP destination, such as "/topic/KEY"."""
     if exchange == TOPIC_EXCHANGE:
         return f"/topic/{key}"
     if exchange:

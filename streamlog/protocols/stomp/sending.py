@@ -38,7 +38,7 @@ class StompPublisher:
         self.transactions: dict[str, BufferedTransaction] = {}
 
     async def handle_send(self, frame: StompFrame) -> None:
-        """Handle SEND."""
+        """Publish a SEND frame's message, or add it to the transaction that the frame names."""
         channel = self._channel
         subscriptions = self._subscriptions
         headers = frame.headers
@@ -66,7 +66,7 @@ class StompPublisher:
             transaction.add_message(envelope, frame.body)
 
     def handle_ack_or_nack(self, frame: StompFrame) -> None:
-        """Handle ACK or NACK."""
+        """Acknowledge, requeue or reject a delivery, now or at the commit of the frame's transaction."""
         outcome: SettleOutcome = "acknowledged"
         if frame.command == "NACK":
             outcome = "returned" if frame.bool_header("requeue", default=True) else "rejected"
@@ -77,7 +77,7 @@ class StompPublisher:
             self._channel.settle(self._subscriptions.pop_unacknowledged(*numbers), outcome)
 
     def handle_begin(self, frame: StompFrame) -> None:
-        """Handle BEGIN."""
+        """Open the transaction that a BEGIN frame names."""
         if (name := frame.text_header("transaction")) in self.transactions:
             raise invalid_frame_error(f"the transaction {name!a} has already begun")
         if len(self.transactions) >= TRANSACTIONS_MAX:
@@ -87,7 +87,7 @@ class StompPublisher:
         self.transactions[name] = BufferedTransaction(self._channel, self._held_memory)
 
     async def handle_commit_or_abort(self, frame: StompFrame) -> None:
-        """Handle COMMIT or ABORT."""
+        """Commit or roll back the transaction that a COMMIT or ABORT frame names."""
         transaction = self._find_transaction(frame)
         if frame.command == "COMMIT":
             for number, outcome in list(transaction.outcomes.items()):

@@ -87,13 +87,16 @@ class StompSubscriptions:
         return address
 
     async def ensure_reply_queue(self, text: str) -> str:
-        """Return the name of a temporary queue. A new one gets a subscription, as in RabbitMQ."""
+        """Return the real name of the queue behind a `reply-to` header such as "/temp-queue/x".
+
+        On first use, this creates the queue and subscribes the client to it, as RabbitMQ does.
+        """
         if text not in self._temporary_queues:
             await self.subscribe(StompFrame("SUBSCRIBE", {"destination": text}))
         return self._temporary_queues[text]
 
     async def subscribe(self, frame: StompFrame) -> None:
-        """Handle SUBSCRIBE. Without an id, the destination is the id."""
+        """Handle SUBSCRIBE. If the frame has no `id` header, its destination serves as the id."""
         text = frame.text_header("destination")
         tag = frame.text_header("id", "destination")
         prefetch = frame.int_header("prefetch-count", "activemq.prefetchSize")
@@ -142,7 +145,7 @@ class StompSubscriptions:
         return SubscriptionOptions(name, destination, is_durable, is_shared=True)
 
     async def unsubscribe(self, frame: StompFrame) -> None:
-        """Handle UNSUBSCRIBE. With the headers of a durable subscription, this deletes it."""
+        """Handle UNSUBSCRIBE. A durable subscription is also deleted if the frame's headers name it."""
         name = frame.text_header(*_DURABLE_NAME_HEADERS, default="")
         tag = frame.text_header("id", "destination", default="" if name else None)
         if "id" not in frame.headers:
@@ -195,7 +198,7 @@ class StompSubscriptions:
             yield encode(self._version, "MESSAGE", headers | to_stomp_headers(envelope, body), body)
 
     def delivery_numbers_of(self, frame: StompFrame) -> list[int]:
-        """Return the delivery number that an ACK or a NACK names, or nothing if it is settled already."""
+        """Return a list with the delivery number that an ACK or NACK names, or [] if it is settled."""
         text = frame.text_header("id", "message-id")
         if (number := text.removeprefix(self._message_id_prefix)) == text or not number.isdecimal():
             raise invalid_frame_error(
@@ -204,7 +207,10 @@ class StompSubscriptions:
         return [int(number)] if int(number) in self._unacknowledged else []
 
     def pop_unacknowledged(self, number: int) -> list[int]:
-        """Remove and return the numbers of all deliveries that an ACK or NACK of this one settles."""
+        """Stop tracking the deliveries that an ACK or NACK of `number` settles, and return their numbers.
+
+        In the ack mode `client`, those include the subscription's earlier deliveries.
+        """
         if (subscriber := self._unacknowledged.get(number)) is None:
             return []
         numbers = [number] if subscriber.cumulative_unacked is None else []
@@ -216,7 +222,10 @@ class StompSubscriptions:
 
 
 def queue_arguments_of(frame: StompFrame) -> Table:
-    """Return the headers that are arguments of a queue or a consumer. The core validates them."""
+    """Return a frame's headers that are queue or consumer arguments, such as `x-max-length`.
+
+    Their values are validated later, by the messaging core.
+    """
     found = Table()
     for name in filter(frame.headers.__contains__, _ARGUMENT_HEADERS):
         found[name] = text = frame.text_header(name)

@@ -77,7 +77,7 @@ async def create_acls(request: KafkaRequest[create.CreateAclsRequest]) -> create
 def create_acls_error_response(
     request: KafkaRequest[create.CreateAclsRequest], error: StreamlogError
 ) -> create.CreateAclsResponse:
-    """Return a response in which every entry has the error."""
+    """Return a CreateAcls response that reports the error for every requested ACL."""
     result = create.AclCreationResult(
         kafka_error_code(error), f"for all ACLs of the request: {error.message}"
     )
@@ -105,7 +105,7 @@ async def delete_acls(
 def delete_acls_error_response(
     request: KafkaRequest[delete.DeleteAclsRequest], error: StreamlogError
 ) -> delete.DeleteAclsResponse:
-    """Return a response in which every filter has the error."""
+    """Return a DeleteAcls response that reports the error for every filter of the request."""
     results = [with_error(delete.DeleteAclsFilterResult(), error)] * len(request.body.filters)
     return delete.DeleteAclsResponse(filter_results=results)
 

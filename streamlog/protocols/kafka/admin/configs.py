@@ -74,7 +74,10 @@ _TOPIC_DEFAULTS: Final = {
 
 
 def topic_configs(overrides: Mapping[str, str], replication_factor: int) -> list[Config]:
-    """Describe a topic's settings by Kafka's names. A value that a client declared is shown as given."""
+    """List a topic's settings under Kafka's names.
+
+    A value that a Kafka client has set is reported as that client wrote it.
+    """
     config = TopicConfig.from_stored(overrides)
     declared = declared_values(overrides.items(), config, replication_factor)
     native = config.overrides()
@@ -91,9 +94,10 @@ def topic_configs(overrides: Mapping[str, str], replication_factor: int) -> list
 
 
 def is_from_older_node(error: StreamlogError) -> bool:
-    """Return whether the metadata leader refused a change because it is too old to store declared values.
+    """Return whether a topic change failed because the metadata leader runs an older release.
 
-    The caller then repeats the change without them, so that it succeeds during a rolling upgrade.
+    Such a leader cannot store the original text of Kafka settings (their "declared values"). The caller
+    then repeats the change without that text, so that the change succeeds during a rolling upgrade.
     """
     return error.reason is Reason.INVALID_CONFIG and is_declaration(error.metadata.get("key", ""))
 
@@ -165,7 +169,7 @@ async def alter_configs(
 async def incremental_alter_configs(
     parts: KafkaNodeServices, request: KafkaRequest[incremental.IncrementalAlterConfigsRequest]
 ) -> incremental.IncrementalAlterConfigsResponse:
-    """Apply the changes of each resource atomically."""
+    """Answer IncrementalAlterConfigs. The changes to one topic are applied together or not at all."""
     results = []
     for (kind, name), entries in group_by(request.body.resources, _resource_key).items():
         results.append(result := incremental.AlterConfigsResourceResponse(0, None, kind, name))
@@ -223,7 +227,10 @@ async def _alter_resource(
 def _values_and_deletions(
     changes: Sequence[incremental.AlterableConfig], policy: str
 ) -> tuple[dict[str, str], list[str]]:
-    """Return the settings to set and to delete. APPEND and SUBTRACT change the present `policy`."""
+    """Split config changes into the values to set and the names of the settings to delete.
+
+    `policy` is the topic's current `cleanup.policy`, the only setting that allows APPEND and SUBTRACT.
+    """
     values = {}
     deleted = []
     for setting, entries in group_by(changes, lambda each: each.name).items():

@@ -46,7 +46,10 @@ _Election = tuple[str, Partition, PartitionResult]
 
 
 class LeaderElectionHandler:
-    """Serves ElectLeaders, and hands over this node's partitions when another node asks."""
+    """Serves Kafka's ElectLeaders, which moves the leadership of partitions to their preferred leaders.
+
+    It also gives up this node's leaderships for an ElectLeaders that another node has received.
+    """
 
     def __init__(self, parts: KafkaNodeServices, access: Access) -> None:
         self._parts = parts
@@ -97,7 +100,10 @@ class LeaderElectionHandler:
     def _initial_result(
         self, partition: Partition | None, election_type: int
     ) -> tuple[ErrorCode, str]:
-        """Return a partition's result before any election. REQUEST_TIMED_OUT means that one is needed."""
+        """Return the error code and message that a partition has before any election is run.
+
+        A partition that needs an election gets REQUEST_TIMED_OUT, which that election then replaces.
+        """
         if partition is None:
             return ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "the partition does not exist"
         leader = self._leader_calls.leader_of((partition.topic_id, partition.number))
@@ -110,7 +116,10 @@ class LeaderElectionHandler:
     async def _run_elections(
         self, request: KafkaRequest[ElectLeadersRequest], due: list[_Election]
     ) -> None:
-        """Run the elections. Together they count as one change for the user's quota and the audit log."""
+        """Move the leadership of each partition in `due` to its preferred leader.
+
+        The whole request counts as one change in the user's quota and in the audit log.
+        """
         if isinstance(permit := request.call.permit, UserPermit):
             await self._access.quotas.take_or_refuse(permit.identity.user, QuotaKind.CHANGE, 1)
         timeout_ms = min(max(request.body.timeout_ms, ELECTION_WAIT_MS), TIMEOUT_MS_MAX)
@@ -158,7 +167,10 @@ class LeaderElectionHandler:
 def error_response(
     request: KafkaRequest[ElectLeadersRequest], error: StreamlogError
 ) -> ElectLeadersResponse:
-    """Return the error for each partition, because version 0 has no field for the whole request."""
+    """Return an ElectLeaders response that reports the error for every requested partition.
+
+    Version 0 of the response has no top-level error code.
+    """
     topics = [
         ReplicaElectionResult(
             each.topic, [with_error(PartitionResult(n), error) for n in each.partitions]

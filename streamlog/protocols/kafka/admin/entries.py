@@ -12,7 +12,7 @@ from streamlog.protocols.kafka.errors import ErrorCode, kafka_error_code
 
 
 class ResultWithError(Protocol):
-    """The error fields of an entry's result, or of a whole response."""
+    """Any Kafka response, or part of a response, that has an error code and an error message."""
 
     error_code: int
     error_message: str | None
@@ -24,12 +24,12 @@ ResultT = TypeVar("ResultT", bound=ResultWithError)
 
 
 def invalid_request_error(text: str) -> StreamlogError:
-    """Return an INVALID_REQUEST error, for a request that has no native equivalent."""
+    """Return an INVALID_REQUEST error, for a Kafka admin request that streamlog cannot carry out."""
     return StreamlogError(Reason.INVALID_REQUEST, text)
 
 
 def with_error(result: ResultT, error: StreamlogError) -> ResultT:
-    """Put the error into the result, and return the result."""
+    """Set a result's Kafka error code and message from `error`, and return the same result."""
     result.error_code = kafka_error_code(error)
     result.error_message = error.message
     return result
@@ -38,7 +38,10 @@ def with_error(result: ResultT, error: StreamlogError) -> ResultT:
 def top_level_error_builder(
     response: Callable[[], ResultT],
 ) -> Callable[[Any, StreamlogError], ResultT]:
-    """Return an `Api.error_response` function for a response that has its own error fields."""
+    """Return a function that builds a response of this class with only its top-level error set.
+
+    The function is meant for `KafkaApi.error_response`.
+    """
     return lambda _, error: with_error(response(), error)
 
 
@@ -46,7 +49,10 @@ def top_level_error_builder(
 async def capture_error_in(
     result: ResultWithError, if_invalid: ErrorCode = ErrorCode.INVALID_REQUEST
 ) -> AsyncIterator[None]:
-    """Yield to the event loop, run the block, and put its StreamlogError into the result."""
+    """Catch a StreamlogError from the `with` block, and store it as the result's Kafka error.
+
+    `if_invalid` replaces the code INVALID_REQUEST. Other tasks get to run before the block starts.
+    """
     await asyncio.sleep(0)
     try:
         yield
@@ -64,7 +70,7 @@ def group_by(entries: Iterable[EntryT], key: Callable[[EntryT], KeyT]) -> dict[K
 
 
 def single_entry(name: str, entries: list[EntryT]) -> EntryT:
-    """Return the only entry for a name. Raises INVALID_REQUEST if there are several."""
+    """Return the request's only entry for a name. Raises INVALID_REQUEST if the name is repeated."""
     if len(entries) > 1:
         raise invalid_request_error(
             f"{name[:255]!r} is named {len(entries)} times in the request: name it once"

@@ -25,7 +25,10 @@ POLL_S: Final = 0.01
 async def await_elections(
     parts: KafkaNodeServices, topics: Iterable[Topic], wait_ms: float
 ) -> None:
-    """Wait until each partition has a leader or lacks the majority to elect one, at most `wait_ms`."""
+    """Wait at most `wait_ms` until every partition of these topics has a leader.
+
+    Partitions with too few live replicas to elect a leader are not waited for.
+    """
     host = parts.raft
     node_id = parts.settings.current.node_id
     live = host.live_nodes()
@@ -45,11 +48,11 @@ async def await_elections(
 def is_electing_first_leaders(
     parts: KafkaNodeServices, topic: Topic, leaderless: list[Partition]
 ) -> bool:
-    """Return whether the whole topic must be reported as LEADER_NOT_AVAILABLE.
+    """Return whether a partition of a new topic is still electing its first leader.
 
-    That is so while a partition of a new topic is electing its first leader. A partition that was
-    added later, has lost its leader or is offline gets an error of its own instead, as in Kafka: after
-    an error of the whole topic, clients stop using its other partitions and consumer groups rebalance.
+    The whole topic is then reported as LEADER_NOT_AVAILABLE. A partition that was added later, has lost
+    its leader or is offline gets its own error instead, as in Kafka. The reason is that an error for the
+    whole topic makes clients stop using its other partitions, and makes consumer groups rebalance.
     """
     has_grown = topic.routing_epoch > 1
     return not has_grown and any(
@@ -58,10 +61,10 @@ def is_electing_first_leaders(
 
 
 def _was_never_led(parts: KafkaNodeServices, partition: Partition) -> bool:
-    """Return whether this node has known the partition since its creation, and never with a leader.
+    """Return whether a partition is known to have had no leader since its creation.
 
-    Announcements of leaders are kept only in memory, so the node cannot tell for an older partition.
-    Every leader appends a first entry.
+    Leaders are remembered only in memory, so this is False for a partition that was created before this
+    node started. A local log with any entry also means False, because every new leader appends one.
     """
     if not parts.cluster.is_created_since_start(partition):
         return False

@@ -81,7 +81,7 @@ def list_brokers(
 async def describe_cluster(
     parts: KafkaNodeServices, request: KafkaRequest[DescribeClusterRequest]
 ) -> DescribeClusterResponse:
-    """Describe the cluster to any user, because Metadata reveals the same."""
+    """Answer DescribeCluster. This needs no permission, because Metadata reveals the same information."""
     view = parts.cluster.view
     call = request.call
     if request.body.endpoint_type != _BROKER_ENDPOINT_TYPE:
@@ -109,9 +109,10 @@ async def describe_cluster(
 
 
 def listed_topics(view: ClusterView, permit: Permit) -> list[Topic]:
-    """Return the topics that a request for all topics lists for this user.
+    """Return the topics that this user sees when a client asks for all topics.
 
-    Internal topics are left out: they cannot be fetched here, and a consumer's pattern would match them.
+    Internal topics are left out, because Kafka clients cannot fetch them, and a consumer's subscription
+    pattern would match them.
     """
     return [
         each for each in view.topics() if not is_internal(each.name) and permit.allows(each.name)
@@ -121,7 +122,7 @@ def listed_topics(view: ClusterView, permit: Permit) -> list[Topic]:
 async def handle_metadata(
     parts: KafkaNodeServices, log_limit: LogRateLimiter, request: KafkaRequest[MetadataRequest]
 ) -> MetadataResponse:
-    """Describe each topic once, however often the request names it."""
+    """Answer a Metadata request with the brokers and the requested topics, each listed only once."""
     found = await _TopicLookup(parts, log_limit, request).find_topics()
     topics = (each for each in found if isinstance(each, Topic))
     await await_elections(parts, topics, ELECTION_WAIT_MS)
@@ -144,7 +145,7 @@ async def handle_metadata(
 
 
 class _TopicLookup:
-    """Finds the topics that a Metadata request names, and creates missing ones if it may."""
+    """Finds the topics that a Metadata request names, and creates missing ones if auto-creation is on."""
 
     def __init__(
         self,
@@ -160,7 +161,7 @@ class _TopicLookup:
         self._begun_ms = parts.clock.monotonic_ms()
 
     async def find_topics(self) -> list[Topic | MetadataResponseTopic]:
-        """Return each topic, or the answer that says why it cannot be described."""
+        """Return each requested topic, or in its place a response entry with the topic's error code."""
         body = self._request.body
         permit = self._request.call.permit
         if body.topics is None or not (body.topics or self._request.version):
@@ -199,7 +200,10 @@ class _TopicLookup:
         return topic or refusal
 
     def _log_not_created(self, name: str) -> None:
-        """Log a hint, because clients only report an unknown topic, and many wait forever."""
+        """Log that a missing topic was not auto-created, with a hint for the operator.
+
+        Clients only report an unknown topic, and many of them wait for it forever.
+        """
         call = self._request.call
         if self._log_limit.allows(caller_host(call), name):
             hint = "create the topic, or set auto.create.topics = true on every node"
@@ -221,7 +225,7 @@ class _TopicLookup:
 
 
 class PartitionDescriber:
-    """Describes partitions with the leaders and live nodes that this node knows now."""
+    """Builds the partition entries of Kafka's metadata responses from this node's view of the cluster."""
 
     def __init__(self, parts: KafkaNodeServices, listener: str) -> None:
         self._parts = parts
@@ -232,9 +236,9 @@ class PartitionDescriber:
         self._encoded_partitions: dict[tuple[int, ...], bytes] = {}
 
     async def find_leaders(self, topic: Topic) -> tuple[ErrorCode, list[tuple[Partition, int]]]:
-        """Return the topic's error code, and each partition with its leader or -1.
+        """Return the topic's error code, and each partition with its leader's node id (-1 for none).
 
-        A topic that awaits its first leaders has an error and no partitions.
+        A new topic that is electing its first leaders gets LEADER_NOT_AVAILABLE and no partitions.
         """
         host = self._parts.raft
         node_id = self._parts.settings.current.node_id
@@ -271,7 +275,10 @@ class PartitionDescriber:
         return answer
 
     def _encode_partition(self, partition: Partition, leader_id: int, version: int) -> bytes:
-        """Encode a partition, reusing the bytes of one that differs only in its number."""
+        """Encode a partition's entry for a Metadata response.
+
+        Partitions with the same leader and replicas reuse one encoding, with only the number replaced.
+        """
         nodes = [each.node_id for each in partition.replicas]
         alike = (leader_id, partition.group_id if partition.moving else 0, *nodes)
         if (data := self._encoded_partitions.get(alike)) is None:
@@ -294,7 +301,7 @@ class PartitionDescriber:
         )
 
     async def _yield_if_due(self) -> None:
-        """Count one partition, and yield to the event loop after every ENTRIES_AT_ONCE."""
+        """Count one partition, and yield to the event loop after every ENTRIES_PER_TURN partitions."""
         self._entry_count += 1
         if self._entry_count % ENTRIES_PER_TURN == 0:
             await asyncio.sleep(0)

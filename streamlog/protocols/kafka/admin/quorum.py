@@ -19,7 +19,10 @@ _EPOCH_MODULUS: Final = 2**31
 async def describe_quorum(
     parts: KafkaNodeServices, request: KafkaRequest[quorum.DescribeQuorumRequest]
 ) -> quorum.DescribeQuorumResponse:
-    """Describe the quorum, on any node. Only partition 0 of the metadata topic has one."""
+    """Answer DescribeQuorum with the state of the cluster metadata's Raft group.
+
+    Any node can answer. The request must name only partition 0 of `__cluster_metadata`.
+    """
     requested = [
         (t.topic_name, p.partition_index) for t in request.body.topics for p in t.partitions
     ]
@@ -45,10 +48,10 @@ async def describe_quorum(
 
 
 async def _describe_metadata_partition(parts: KafkaNodeServices) -> quorum.PartitionData:
-    """Describe the replicas of the metadata's Raft group.
+    """Describe the leader and the replicas of the cluster metadata's Raft group.
 
-    Only the leader knows each replica's position, so this node asks all replicas whether they have
-    reached its own committed offset. A replica that does not confirm this has an unknown position.
+    Only the leader knows each replica's log end. So this node asks every replica whether it has reached
+    this node's committed offset. The log end of a replica that does not confirm this may be unknown (-1).
     """
     host = parts.raft
     offset = parts.cluster.view.metadata_offset

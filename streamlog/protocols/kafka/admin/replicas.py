@@ -25,14 +25,15 @@ LOG_DIR: Final = "/data"
 
 
 def target_and_leaving_nodes(partition: Partition) -> list[NodeId]:
-    """Return the partition's target nodes, followed by the nodes that it is leaving."""
+    """Return the nodes assigned to a partition, followed by those that a reassignment is removing."""
     return list({each.node_id: None for each in partition.replicas + partition.leaving})
 
 
 def adding_nodes(partition: Partition) -> list[NodeId]:
-    """Return the nodes that a reassignment is adding, assuming that they are the ones assigned last.
+    """Return the nodes that a running reassignment is adding to a partition.
 
-    Only the partition's leader knows their real progress.
+    This assumes that they are the most recently assigned nodes, because only the partition's leader knows
+    how far each replica has caught up.
     """
     placed = partition.placed_offsets
     if not partition.moving or min(placed) == max(placed):
@@ -41,7 +42,7 @@ def adding_nodes(partition: Partition) -> list[NodeId]:
 
 
 def native_assignment(topic: str, partition: int, nodes: Sequence[int]) -> pb.PartitionAssignment:
-    """Build a native assignment. Raises INVALID_REQUEST for a negative number."""
+    """Build the gRPC API's `PartitionAssignment`. Raises INVALID_REQUEST for a negative id or number."""
     if (lowest := min([partition, *nodes])) < 0:
         raise invalid_request_error(
             f"an assignment names {lowest}; partitions and nodes are not negative"
@@ -74,7 +75,7 @@ async def describe_log_dirs(
 async def list_reassignments(
     parts: KafkaNodeServices, request: KafkaRequest[moves.ListPartitionReassignmentsRequest]
 ) -> moves.ListPartitionReassignmentsResponse:
-    """List the moves in progress, including those that no Kafka client started."""
+    """List the partition reassignments in progress, including those not started by a Kafka client."""
     state = parts.cluster.view.state
     named = request.body.topics
     assert state is not None
@@ -105,7 +106,10 @@ async def alter_reassignments(
     parts: KafkaNodeServices,
     request: KafkaRequest[alter.AlterPartitionReassignmentsRequest],
 ) -> alter.AlterPartitionReassignmentsResponse:
-    """Start the moves, and return when they are committed. The data is copied afterwards."""
+    """Start the requested partition reassignments, and respond once the new assignments are committed.
+
+    The replicas' data is copied afterwards.
+    """
     topics = []
     for topic in request.body.topics:
         results = []

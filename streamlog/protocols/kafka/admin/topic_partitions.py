@@ -37,7 +37,7 @@ _DescribedTopic = DescribeTopicPartitionsResponseTopic
 async def describe_topic_partitions(
     parts: KafkaNodeServices, request: _Request
 ) -> DescribeTopicPartitionsResponse:
-    """Return a page of topics, sorted by name. A request that names none asks for all."""
+    """Return one page of topics and partitions, sorted by name. An empty topic list means all topics."""
     body = request.body
     call = request.call
     view = parts.cluster.view

@@ -44,7 +44,7 @@ FIRST_ELECTION_WAIT_MS_MAX: Final = 10_000
 async def create_topics(
     parts: KafkaNodeServices, request: KafkaRequest[create.CreateTopicsRequest]
 ) -> create.CreateTopicsResponse:
-    """Create the topics, and return the size and settings of each."""
+    """Answer CreateTopics with each new topic's partition count, replication factor and settings."""
     results = []
     for name, entries in group_by(request.body.topics, lambda each: each.name).items():
         results.append(result := create.CreatableTopicResult(name))
@@ -74,7 +74,11 @@ async def create_topics(
 async def _create_topic(
     request: KafkaRequest[create.CreateTopicsRequest], call: pb.CreateTopicRequest
 ) -> TopicMetadata:
-    """Create one topic, and leave in `call.config` the overrides that it stores."""
+    """Create one topic through the native API, and return its metadata.
+
+    If the metadata leader is too old to store the original text of Kafka settings, this removes that text
+    from `call.config` and tries again. So `call.config` ends up with exactly the stored settings.
+    """
     try:
         return (await request.call_native("CreateTopic", call, pb.CreateTopicResponse)).topic
     except StreamlogError as error:
@@ -118,7 +122,7 @@ def _native_create_request(
 async def create_partitions(
     parts: KafkaNodeServices, request: KafkaRequest[grow.CreatePartitionsRequest]
 ) -> grow.CreatePartitionsResponse:
-    """Add partitions until each topic has `count` in total."""
+    """Answer CreatePartitions by growing each topic to the requested total number of partitions."""
     results = []
     for name, entries in group_by(request.body.topics, lambda each: each.name).items():
         results.append(result := grow.CreatePartitionsTopicResult(name))
@@ -176,9 +180,10 @@ async def delete_topics(
 async def _await_propagation(
     parts: KafkaNodeServices, names: Sequence[str], timeout_ms: int
 ) -> None:
-    """Wait until the changed topics have leaders, and all nodes know of the change.
+    """Wait for a limited time until the changed topics have leaders, and all nodes know of the change.
 
-    Clients use the topics at once, at any node. The elections get half of the client's timeout.
+    Clients expect to use the topics on any node right after the response. The wait for leaders takes up
+    to half of `timeout_ms`, but is allowed at least one second and at most ten.
     """
     if not names:
         return
@@ -193,7 +198,7 @@ async def _await_propagation(
 async def delete_records(
     parts: KafkaNodeServices, request: KafkaRequest[trim.DeleteRecordsRequest]
 ) -> trim.DeleteRecordsResponse:
-    """Delete the records below each offset."""
+    """Answer DeleteRecords by deleting each partition's records before the requested offset."""
 
     async def trimmed(
         name: str, wanted: trim.DeleteRecordsPartition

@@ -64,9 +64,10 @@ async def describe_credentials(
 async def alter_credentials(
     request: KafkaRequest[alter.AlterUserScramCredentialsRequest],
 ) -> alter.AlterUserScramCredentialsResponse:
-    """Set and delete credentials. Setting the first one creates the user.
+    """Set and delete users' SCRAM credentials.
 
-    Deleting the last one keeps the user, with its ACLs and API keys.
+    Setting a credential for an unknown user creates that user. Deleting a user's last credential keeps
+    the user, with its ACLs and API keys.
     """
     every: list[_CredentialChange] = [*request.body.deletions, *request.body.upsertions]
     results = []
@@ -105,7 +106,7 @@ def _to_credential(change: _CredentialChange) -> scram.ScramCredential:
 async def describe_quotas(
     parts: KafkaNodeServices, request: KafkaRequest[quotas.DescribeClientQuotasRequest]
 ) -> quotas.DescribeClientQuotasResponse:
-    """Describe the byte rates of users, which are the only entities with quotas."""
+    """Answer DescribeClientQuotas with users' produce and fetch byte rates. Only users have quotas."""
     state = parts.cluster.view.state
     body = request.body
     entries = []

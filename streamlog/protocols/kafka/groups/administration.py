@@ -48,7 +48,10 @@ async def list_groups(
     share_groups: ShareGroupAdmin,
     request: KafkaRequest[ListGroupsRequest],
 ) -> ListGroupsResponse:
-    """List the groups that this node coordinates. Clients ask every node."""
+    """List the consumer and share groups that this node coordinates.
+
+    A client gets the full list by sending ListGroups to every node.
+    """
     states = {each.lower() for each in request.body.states_filter}
     types = {each.lower() for each in request.body.types_filter}
     listed: list[ListedGroup] = []
@@ -82,7 +85,7 @@ def _to_listed_group(group: Group) -> ListedGroup:
 async def describe_groups(
     parts: KafkaNodeServices, request: KafkaRequest[DescribeGroupsRequest]
 ) -> DescribeGroupsResponse:
-    """Describe each named group once."""
+    """Answer DescribeGroups. A group that the request names several times is described once."""
     names = map(GroupName, dict.fromkeys(request.body.groups))
     return DescribeGroupsResponse(groups=[await _describe_group(parts, request, n) for n in names])
 
@@ -143,7 +146,7 @@ def _to_described_group(group: Group) -> DescribedGroup:
 async def delete_groups(
     share_groups: ShareGroupAdmin, request: KafkaRequest[DeleteGroupsRequest]
 ) -> DeleteGroupsResponse:
-    """Delete each named group with its offsets. If no consumer group has a name, try a share group."""
+    """Delete each named consumer group with its offsets, or else the share group of that name."""
     results = [DeletableGroupResult(name) for name in dict.fromkeys(request.body.groups_names)]
     for result in results:
         await asyncio.sleep(0)

@@ -77,7 +77,7 @@ _LOG = logging.getLogger(__name__)
 def classic_caller(
     group: str, member: str, instance: str | None, generation: int = 0
 ) -> ClassicCaller:
-    """Build the caller's identity from the fields of a request."""
+    """Build the `ClassicCaller` that identifies a group member, from the ids in its request."""
     return ClassicCaller(
         GroupName(group), MemberId(member), InstanceId(instance or ""), Epoch(generation)
     )
@@ -92,7 +92,7 @@ class ClassicGroupHandler:
         self._log_limit = LogRateLimiter(lambda: parts.clock.monotonic_ms() / 1_000)
 
     async def join(self, request: KafkaRequest[JoinGroupRequest]) -> JoinGroupResponse:
-        """Join the group, and respond when all members have joined."""
+        """Handle JoinGroup. The response waits until all members have joined the rebalance."""
         state = self._parts.cluster.view.state
         if state is not None and state.cluster_version < VERSION_WITH_KAFKA:
             raise StreamlogError(
@@ -150,7 +150,10 @@ class ClassicGroupHandler:
         )
 
     async def sync(self, request: KafkaRequest[SyncGroupRequest]) -> SyncGroupResponse:
-        """Return the member's assignment once the group leader's assignments are committed."""
+        """Handle SyncGroup. Respond with the member's assignment once the assignments are committed.
+
+        The assignments come from the member that leads the consumer group.
+        """
         body = request.body
         check_range("number of assignments", len(body.assignments), 0, MEMBERS_PER_GROUP_MAX)
         caller = classic_caller(
@@ -165,7 +168,7 @@ class ClassicGroupHandler:
         return SyncGroupResponse(0, 0, group.protocol_type, group.assignor, assignment)
 
     async def heartbeat(self, request: KafkaRequest[HeartbeatRequest]) -> HeartbeatResponse:
-        """Keep the member's session alive. An error notifies the member of a rebalance."""
+        """Handle Heartbeat, which keeps a member alive. The error code tells it of any rebalance."""
         body = request.body
         caller = classic_caller(
             body.group_id, body.member_id, body.group_instance_id, body.generation_id
@@ -174,7 +177,7 @@ class ClassicGroupHandler:
         return HeartbeatResponse()
 
     async def leave(self, request: KafkaRequest[LeaveGroupRequest]) -> LeaveGroupResponse:
-        """Remove one member, or several from version 3 on."""
+        """Handle LeaveGroup, which removes one member, or several in version 3 and later."""
         body = request.body
         if request.version < 3:
             one = await self._remove_member(body.group_id, MemberIdentity(body.member_id))

@@ -34,7 +34,10 @@ from streamlog.protocols.kafka.topic_ids import kafka_topic_uuid
 async def describe_consumer_groups(
     parts: KafkaNodeServices, request: KafkaRequest[ConsumerGroupDescribeRequest]
 ) -> ConsumerGroupDescribeResponse:
-    """Describe each group. After GROUP_ID_NOT_FOUND, clients fall back to DescribeGroups."""
+    """Answer ConsumerGroupDescribe (KIP-848).
+
+    A classic group gets GROUP_ID_NOT_FOUND, which makes clients fall back to DescribeGroups.
+    """
     view = parts.cluster.view
     call = request.call
     groups = []

@@ -95,7 +95,10 @@ class ConsumerHeartbeatHandler:
         """The topic names in `_catalog` that each pattern matches."""
 
     async def handle(self, request: HeartbeatRequest) -> ConsumerGroupHeartbeatResponse:
-        """Handle a heartbeat, and respond when everything that it depends on is committed."""
+        """Handle a ConsumerGroupHeartbeat, with which a member joins, stays in or leaves its group.
+
+        The response waits until the group state that it reports is committed.
+        """
         body = request.body
         state = self._parts.cluster.view.state
         if state is not None and state.cluster_version < VERSION_WITH_KAFKA:
@@ -272,7 +275,11 @@ def _validate_heartbeat(body: ConsumerGroupHeartbeatRequest) -> None:
 async def _find_member(
     coordinator: GroupCoordinator, body: ConsumerGroupHeartbeatRequest
 ) -> Member:
-    """Return the heartbeat's member. Raise for an unknown one only after confirming the leadership."""
+    """Return the group member that sent this heartbeat.
+
+    If the member is unknown, this first confirms that the node is still the group's coordinator, and
+    only then raises the error.
+    """
     name = GroupName(body.group_id)
     member_id = MemberId(body.member_id)
     with suppress(GroupError):

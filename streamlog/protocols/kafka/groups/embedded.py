@@ -39,9 +39,9 @@ _VERSION_PREFIX: Final = bytes(2)
 
 
 def decode_subscription(body: JoinGroupRequest, permit: Permit) -> Subscription:
-    """Return the subscribed topics that the user may read.
+    """Decode the subscribed topics from a JoinGroup request, keeping only those that the user may read.
 
-    Others are left out, because a description of the group would reveal whether they exist.
+    Otherwise the user could describe the group to learn whether a forbidden topic exists.
     """
     if body.protocol_type != CONSUMER_PROTOCOL_TYPE or not body.protocols:
         return Subscription()
@@ -60,7 +60,10 @@ def decode_subscription(body: JoinGroupRequest, permit: Permit) -> Subscription:
 def decode_assignments(
     assignments: Iterable[SyncGroupRequestAssignment], catalog: TopicCatalog
 ) -> Iterator[ClassicAssignment]:
-    """Decode the assignments with one reader, so that they share its limit on elements."""
+    """Decode each member's assigned partitions from the opaque bytes in a SyncGroup request.
+
+    All assignments share one reader, so ELEMENTS_MAX limits their total size.
+    """
     reader = KafkaMessageReader(b"")
     for each in assignments:
         reader.data = each.assignment
@@ -80,7 +83,10 @@ def decode_assignments(
 
 
 def encode_classic_payloads(group: Group, member: Member) -> tuple[bytes, bytes]:
-    """Encode a member's subscription and assignment as the classic protocol would, for older tools."""
+    """Encode a non-classic member's subscription and assignment in the classic protocol's format.
+
+    Older tools need this format, because they know only DescribeGroups.
+    """
     numbers: dict[str, list[int]] = {}
     for topic_id, number in sorted(member.owned):
         if view := group.topics.get(topic_id):

@@ -25,7 +25,7 @@ _TRANSACTION_KEY_TYPE = 1
 async def find_coordinator(
     parts: KafkaNodeServices, request: KafkaRequest[FindCoordinatorRequest]
 ) -> FindCoordinatorResponse:
-    """Find the coordinator of one key, or of several from version 4 on."""
+    """Answer FindCoordinator for a group id or a transactional id. Version 4 and later take several."""
     if request.version >= 4:
         keys = request.body.coordinator_keys
         return FindCoordinatorResponse(
@@ -72,7 +72,10 @@ async def _find_for_key(
 async def _find_transaction_coordinator(
     parts: KafkaNodeServices, call: IncomingCall, name: str
 ) -> tuple[int, str]:
-    """Return the node that coordinates a transactional id, and its address, which may be empty."""
+    """Return the id and the address of the node that coordinates a transactional id.
+
+    The address is empty if the coordinator is unknown, or lacks the listener that the client uses.
+    """
     require_permission(call, DESCRIBE_TRANSACTIONS, name)
     topic_id, number, _ = await parts.transactions.routing.locate(name)
     leader = parts.data.leader_calls.leader_of((topic_id, number))

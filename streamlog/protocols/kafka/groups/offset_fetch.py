@@ -35,7 +35,10 @@ _ResultsByTopic = dict[str, list[OffsetFetchResponsePartitions]]
 async def fetch_offsets(
     parts: KafkaNodeServices, request: KafkaRequest[OffsetFetchRequest]
 ) -> OffsetFetchResponse:
-    """Return the offsets of one group, or of several from version 8 on. The member is ignored."""
+    """Answer OffsetFetch with a group's committed offsets. Version 8 and later take several groups.
+
+    The member id and member epoch in the request are not checked.
+    """
     body = request.body
     if request.version >= 8:
         groups = {each.group_id: each for each in body.groups}.values()
@@ -131,7 +134,10 @@ def _override_results(
     *,
     of_all: bool,
 ) -> None:
-    """Replace some of a topic's results. New partitions are added only for a request for all topics."""
+    """Replace a topic's per-partition results in `found` with those in `answers`.
+
+    Partitions that are not in `found` yet are added only if the client asked for all topics (`of_all`).
+    """
     reported = {each.partition_index: each for each in found.get(topic, ())}
     merged = reported | answers
     found[topic] = [merged[number] for number in (merged if of_all else reported)]
@@ -145,7 +151,10 @@ def _add_negative_offsets(
     *,
     of_all: bool,
 ) -> None:
-    """Add the negative offsets that were committed, which the native API leaves out."""
+    """Add to `found` the negative offsets that Kafka clients have committed for the group.
+
+    The other results come from the native FetchOffsets call, which omits negative offsets.
+    """
     for topic_id, commits in group.commits.items():
         topic = parts.cluster.view.topic_by_id(topic_id)
         if topic is None or not (of_all or topic.name in found):

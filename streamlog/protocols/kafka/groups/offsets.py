@@ -48,7 +48,10 @@ LOAD_CHECK_MS: Final = 50
 def find_partitions(
     parts: KafkaNodeServices, call: IncomingCall, name: str, numbers: list[int]
 ) -> dict[int, TopicPartition | ErrorCode]:
-    """Map each partition number of a topic to its partition, or to the error code for this caller."""
+    """Look up partitions of a topic by number.
+
+    A number maps to a Kafka error code if the partition is unknown or the caller lacks permission.
+    """
     try:
         call.permit.require(name)
     except StreamlogError as error:
@@ -65,7 +68,10 @@ def find_partitions(
 async def commit_offsets(
     parts: KafkaNodeServices, request: KafkaRequest[OffsetCommitRequest]
 ) -> OffsetCommitResponse:
-    """Commit offsets of any value. If a partition is named twice, its last offset counts."""
+    """Handle OffsetCommit. Any offset is accepted, even a negative one.
+
+    If the request names a partition twice, the last offset counts.
+    """
     routed = await wait_for_loaded_coordinator(parts, request.body.group_id)
     offsets, refused = parse_offsets(parts, request.call, request.body.topics)
     if not offsets:
@@ -95,7 +101,7 @@ def parse_offsets(
     call: IncomingCall,
     topics: Sequence[OffsetCommitRequestTopic] | Sequence[TxnOffsetCommitRequestTopic],
 ) -> tuple[list[OffsetToCommit], dict[tuple[str, int], ErrorCode]]:
-    """Return a request's offsets, and the codes of the partitions that are refused."""
+    """Return the valid offsets of a commit request, and an error code for each rejected partition."""
     offsets: dict[TopicPartition, OffsetToCommit] = {}
     refused: dict[tuple[str, int], ErrorCode] = {}
     for topic in topics:
@@ -168,7 +174,7 @@ async def _commit_at_coordinator(
 def commit_error_response(
     request: KafkaRequest[OffsetCommitRequest], error: StreamlogError
 ) -> OffsetCommitResponse:
-    """Return the error for each partition, because the response has no code of its own."""
+    """Return an OffsetCommit response with the error in each partition. It has no top-level code."""
     return _commit_response(request.body, kafka_error_code(error, coordinator=True), {})
 
 
@@ -188,7 +194,10 @@ def _commit_response(
 async def delete_offsets(
     parts: KafkaNodeServices, request: KafkaRequest[OffsetDeleteRequest]
 ) -> OffsetDeleteResponse:
-    """Delete offsets one topic at a time, because members may still subscribe to some topics."""
+    """Handle OffsetDelete, which deletes a group's committed offsets.
+
+    Each topic is handled separately, so that a topic to which the group still subscribes fails alone.
+    """
     topics = []
     for topic in request.body.topics:
         numbers = [each.partition_index for each in topic.partitions]

@@ -23,7 +23,10 @@ Offsets = Mapping[tuple[str, int], int]
 
 
 class OffsetResetAudit:
-    """Decides which of a connection's OffsetCommit requests without a member go to the audit log."""
+    """Writes an audit entry when an OffsetCommit on one connection looks like an offset reset.
+
+    It sees only commits from outside the group, which both admin tools and standalone consumers send.
+    """
 
     def __init__(
         self, write: Callable[[IncomingCall, Mapping[str, object], str], None], clock: Clock
@@ -37,9 +40,10 @@ class OffsetResetAudit:
         self._offsets: dict[tuple[str, int], int] = {}
 
     def record_commit(self, call: IncomingCall, group: str, offsets: Offsets, outcome: str) -> None:
-        """Record a finished commit, and audit it if it may be a reset.
+        """Note a finished offset commit, and write it to the audit log if it may be an offset reset.
 
-        `outcome` is OK, the reason of an error, or UNKNOWN.
+        That is the case if it moves an offset backward, or is among the first few commits of a series.
+        `outcome` is "OK", the name of an error reason, or "UNKNOWN".
         """
         now_ms = self._clock.monotonic_ms()
         if self._series != (group, outcome) or now_ms - self._last_commit_ms > SERIES_GAP_MS:

@@ -53,7 +53,7 @@ HEADER_BYTES: Final = _HEADER_OUTSIDE_CRC.size + _HEADER_UNDER_CRC.size
 
 
 class _FieldsUnderCrc(NamedTuple):
-    """The header's fields that the CRC covers."""
+    """The fields of a Kafka record batch's header that follow the CRC and are covered by it."""
 
     attributes: int
     last_offset_delta: int
@@ -66,7 +66,7 @@ class _FieldsUnderCrc(NamedTuple):
 
 
 class KafkaBatchRun(NamedTuple):
-    """Consecutive stored frames, converted to Kafka's batches for a Fetch response."""
+    """The result of `convert_to_kafka_batches`: the Kafka batches, and where the conversion stopped."""
 
     batches: bytes
     position: int
@@ -83,10 +83,11 @@ class KafkaBatchRun(NamedTuple):
 def convert_to_kafka_batches(
     frames: bytes, position: int, room_bytes: int, *, takes_first: bool, frames_max: int
 ) -> KafkaBatchRun:
-    """Convert checked frames from `position` on to Kafka's batches, and skip control frames.
+    """Convert stored batches, from byte `position` of `frames`, to Kafka's wire format.
 
-    The run ends before a native batch, and before a batch that exceeds `room_bytes`. With
-    `takes_first`, its first batch may have any size.
+    The caller must have verified their checksums. Control entries are skipped. The conversion stops at a
+    batch in the native format, after `frames_max` frames, or before the total would exceed `room_bytes`.
+    With `takes_first`, the first batch is included whatever its size.
     """
     if (codec := compiled_frames.codec) and (
         fields := codec.kafka_batches(frames, position, room_bytes, takes_first, frames_max)
@@ -114,7 +115,7 @@ def convert_to_kafka_batches(
 
 
 def kafka_header(header: BatchHeader, payload: bytes) -> bytes:
-    """Return the Kafka header that precedes a stored payload in a Fetch response."""
+    """Build the Kafka record batch header for a stored batch, including the CRC over `payload`."""
     flags = header.format_and_flags
     has_producer = flags & HAS_PRODUCER
     checked = _HEADER_UNDER_CRC.pack(
@@ -149,7 +150,10 @@ def build_batch(
 
 
 class FetchedBatch(NamedTuple):
-    """A batch of this node's own Fetch response, with the header fields needed to read its records."""
+    """One Kafka record batch from a Fetch response that this node built, with its decoded header.
+
+    It is used to convert the response to message sets for old clients.
+    """
 
     base_offset: int
     end_offset: int
@@ -160,7 +164,7 @@ class FetchedBatch(NamedTuple):
 
 
 def split_fetched_batches(batches: bytes) -> Iterator[FetchedBatch]:
-    """Split the records of this node's own Fetch response into batches, without validating them."""
+    """Split concatenated Kafka record batches. They are not validated, because this node built them."""
     at = 0
     while at < len(batches):
         base_offset, length, *_ = _HEADER_OUTSIDE_CRC.unpack_from(batches, at)
@@ -189,9 +193,9 @@ def _encode_header(base_offset: int, checked: bytes, payload: bytes) -> bytes:
 
 
 def parse_produced_batch(batch: bytes, topic_id: int, partition: int) -> BatchDraft:
-    """Check the header and CRC of a producer's batch, and return a draft for `append_kafka`.
+    """Check the header and CRC of a producer's Kafka batch, and convert it for appending to the log.
 
-    Raises CORRUPT_BATCH or INVALID_BATCH.
+    The records are checked later, by `append_kafka`. Raises CORRUPT_BATCH or INVALID_BATCH.
     """
     if len(batch) < HEADER_BYTES:
         raise invalid_field_error("the batch's size", len(batch), f"{HEADER_BYTES} bytes or more")
@@ -242,7 +246,10 @@ def parse_produced_batch(batch: bytes, topic_id: int, partition: int) -> BatchDr
 
 
 def transactional_producer_of(batch: bytes) -> tuple[int, int] | None:
-    """Return the producer id and the epoch of a transactional batch. Nothing else is checked."""
+    """Return a batch's producer id and epoch, or None if the batch is not transactional.
+
+    This reads only the header, and does not validate the batch.
+    """
     if len(batch) < HEADER_BYTES:
         return None
     fields = _FieldsUnderCrc._make(_HEADER_UNDER_CRC.unpack_from(batch, _HEADER_OUTSIDE_CRC.size))
@@ -251,10 +258,10 @@ def transactional_producer_of(batch: bytes) -> tuple[int, int] | None:
 
 
 def replace_empty_last_batch(batches: bytes) -> bytes:
-    """Replace a last batch that has no records by a control batch at its last offset.
+    """If the last batch has no records, replace it with a control batch at its last offset.
 
-    librdkafka's position passes a control batch but not an empty one, and programs such as Quix
-    Streams read until their position is the partition's end.
+    librdkafka advances its position past a control batch, but not past an empty batch. Programs such as
+    Quix Streams read until their position is the partition's end, and would otherwise never finish.
     """
     if not batches.endswith(bytes(4)):
         return batches

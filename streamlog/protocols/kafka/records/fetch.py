@@ -63,7 +63,7 @@ It also yields after PARTITIONS_PER_TURN partitions, and after BATCHES_PER_TURN 
 
 @dataclass(slots=True, eq=False)
 class _PartitionCursor:
-    """The read position and results of one partition in a request."""
+    """The state of one partition during a Fetch request: its next offset, and its batches or error."""
 
     topic: FetchTopic
     request: FetchPartition
@@ -81,7 +81,7 @@ class _PartitionCursor:
 
 
 async def fetch(parts: KafkaNodeServices, request: KafkaRequest[FetchRequest]) -> FetchResponse:
-    """Read the partitions, each of which succeeds or fails independently."""
+    """Handle a Fetch request, waiting up to `max_wait_ms` for records. Partitions fail independently."""
     if request.body.session_epoch > 0:
         return FetchResponse(error_code=ErrorCode.FETCH_SESSION_ID_NOT_FOUND)
     poll = _FetchPoll(parts, request)
@@ -93,7 +93,7 @@ async def fetch(parts: KafkaNodeServices, request: KafkaRequest[FetchRequest]) -
 
 
 class _FetchPoll:
-    """Reads the partitions of one Fetch request, and waits until there is enough to return."""
+    """Runs one Fetch request: it reads the partitions, and waits for `min_bytes` or the timeout."""
 
     def __init__(self, parts: KafkaNodeServices, request: KafkaRequest[FetchRequest]) -> None:
         self._parts = parts
@@ -168,7 +168,10 @@ class _FetchPoll:
         return find_readable_topic(self._parts, self._call, cursor.topic_name).topic_id
 
     async def _prepare_follower_reads(self) -> None:
-        """Find the partitions to serve as a follower, and wait for their leaders' high watermarks."""
+        """Prepare to serve partitions from this node's follower replicas, for a consumer in its rack.
+
+        This waits until each such partition's leader has reported its current high watermark.
+        """
         data = self._parts.data
         confirmations: dict[asyncio.Future[None], None] = {}
         for count, cursor in enumerate(self._cursors_to_read, start=1):
@@ -199,7 +202,7 @@ class _FetchPoll:
         return node is not None
 
     async def _read_partition(self, cursor: _PartitionCursor) -> None:
-        """Read as much of one partition as is available and fits."""
+        """Read a partition's batches until its end, or until the request's size limits are reached."""
         wanted = cursor.request
         follower = cursor.follower
         data = self._parts.data
@@ -256,7 +259,10 @@ class _FetchPoll:
     async def _read_frames(
         self, partition: LocalPartition, cursor: _PartitionCursor, room: int
     ) -> bytes:
-        """Return frames from the cursor on. The first one is in Kafka's format or a control batch."""
+        """Read stored batches from the cursor's offset on, converting native ones if they come first.
+
+        So the first returned batch is always in Kafka's format, or is a control entry.
+        """
         data = self._parts.data
         offset = Offset(cursor.offset)
         limit = max(1, min(room, RESPONSE_BYTES_DEFAULT))
@@ -283,9 +289,9 @@ class _FetchPoll:
             data.fetch_budget.give_back(limit, user)
 
     async def _add_to_response(self, cursor: _PartitionCursor, frames: bytes, room: int) -> bool:
-        """Add the frames that fit to the response, and return whether there may be room for more.
+        """Add as many stored batches as fit to the response. Return whether there may be room for more.
 
-        This stops before a native batch, which the next read converts.
+        This stops at a batch in the native format, which the next `_read_frames` converts.
         """
         if cursor.size_bytes and frames and read_size_and_offsets(frames, 0)[1] < cursor.offset:
             return False  # The cleaner has just merged this batch with some that were taken.
@@ -362,10 +368,11 @@ class _FetchPoll:
         return answer
 
     def _leader_hint(self, cursor: _PartitionCursor) -> int:
-        """Return the leader's id in every second refusal, and -1 in the others.
+        """Return the `preferred_read_replica` to send with a NOT_LEADER_OR_FOLLOWER error.
 
-        franz-go before 1.22.4 leaves a follower only if another node is named. librdkafka refreshes
-        its metadata only if none is.
+        It alternates between the leader's id and -1, because clients disagree. franz-go before 1.22.4
+        leaves a follower only if another node is named. librdkafka refreshes its metadata only if no
+        node is named.
         """
         view = self._parts.cluster.view
         topic = view.topic(cursor.topic_name)

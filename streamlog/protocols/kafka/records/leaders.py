@@ -20,7 +20,10 @@ _CODES_KEPT_FOR_CONSUMERS: Final = (
 
 
 def find_topic(parts: KafkaNodeServices, call: IncomingCall, name: str) -> Topic:
-    """Return the topic. Raises UNKNOWN_TOPIC, or PERMISSION_DENIED whether it exists or not."""
+    """Return the named topic, or raise UNKNOWN_TOPIC.
+
+    A caller without permission gets PERMISSION_DENIED, whether the topic exists or not.
+    """
     call.permit.require(name)
     if (topic := parts.cluster.view.topic(name)) is None:
         raise StreamlogError(Reason.UNKNOWN_TOPIC, f"no topic is named {name[:249]!r}")
@@ -28,10 +31,11 @@ def find_topic(parts: KafkaNodeServices, call: IncomingCall, name: str) -> Topic
 
 
 def find_readable_topic(parts: KafkaNodeServices, call: IncomingCall, name: str) -> Topic:
-    """Return the topic as `find_topic` does, but raise PERMISSION_DENIED for an internal one.
+    """Return a topic for a Fetch request. Raises as `find_topic` does, and refuses internal topics.
 
-    Lag monitors decode `__consumer_offsets` in Kafka's format, and would misread ours. A refused
-    authorization is the one error of Fetch that every client reports instead of retrying.
+    Lag monitors would decode `__consumer_offsets` in Kafka's format, and misread streamlog's. The
+    refusal is PERMISSION_DENIED, because that is the only Fetch error that every client reports instead
+    of retrying.
     """
     topic = find_topic(parts, call, name)
     if is_internal(name):
@@ -43,7 +47,11 @@ def find_readable_topic(parts: KafkaNodeServices, call: IncomingCall, name: str)
 def find_led_partition(
     parts: KafkaNodeServices, call: IncomingCall, name: str, number: int
 ) -> LocalPartition:
-    """Return a partition that this node leads. Raises as `find_topic` and `Partitions.find_led_partition` do."""
+    """Return a partition by topic name and number, if this node leads it.
+
+    Raises StreamlogError if the caller lacks permission, if the partition is unknown, or if this node
+    is not its leader.
+    """
     return parts.data.partitions.find_leader_in_topic(find_topic(parts, call, name), number)
 
 
@@ -52,7 +60,7 @@ def consumer_error_code(
 ) -> ErrorCode:
     """Count an error in the metrics, and return the Kafka code that a consumer should get for it.
 
-    Consumers retry only a few codes, and fail on other codes that mean the same.
+    Most temporary errors become NOT_LEADER_OR_FOLLOWER, because consumers retry only a few codes.
     """
     error = to_streamlog_error(failure)
     parts.counters.count_error(method, error.reason.name)

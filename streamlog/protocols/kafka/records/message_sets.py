@@ -68,9 +68,9 @@ def message_set_to_batch(message_set: bytes) -> bytes:
 def batch_to_messages(
     batch: FetchedBatch, plain: bytes, magic: int, offset: int
 ) -> Iterator[bytes]:
-    """Yield the records from `offset` on as uncompressed messages, which cannot have headers.
+    """Yield a batch's records from `offset` on in the message format of Kafka before 0.11.
 
-    `plain` is the decompressed payload of the batch.
+    The messages are uncompressed, and lose their headers. `plain` is the batch's decompressed payload.
     """
     for record, _ in read_kafka_records(plain):
         if (at := batch.base_offset + record.offset_delta) < offset:

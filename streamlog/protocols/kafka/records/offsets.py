@@ -31,7 +31,10 @@ NOT_FOUND: Final = -1
 async def list_offsets(
     parts: KafkaNodeServices, request: KafkaRequest[ListOffsetsRequest]
 ) -> ListOffsetsResponse:
-    """Look up the offsets. Each partition succeeds or fails independently."""
+    """Answer ListOffsets with each partition's earliest offset, latest offset or offset for a time.
+
+    Each partition succeeds or fails independently.
+    """
 
     async def answer(query: tuple[str, ListOffsetsPartition]) -> ListOffsetsPartitionResponse:
         name, wanted = query

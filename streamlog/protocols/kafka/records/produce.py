@@ -89,7 +89,10 @@ class _PendingProduceResponse(DeferredResponse):
         """The number of batches that wait for their commit, plus 1 until the last one is appended."""
 
     async def reserve_memory(self, size_bytes: int) -> None:
-        """Reserve memory in the node's budget. It is held until all batches end, even after a timeout."""
+        """Reserve memory for the request's batches in the node's produce budget, waiting for room.
+
+        It is released when every batch has committed or failed, even if the request timed out earlier.
+        """
         await self._budget.take(size_bytes, self._user)
         self._size_bytes = size_bytes
 
@@ -120,7 +123,10 @@ class KafkaProduceHandler:
         """The results of unacknowledged idempotent batches, by the sequence of the batch to follow."""
 
     async def produce(self, request: KafkaRequest[ProduceRequest]) -> DeferredResponse:
-        """Append the batches, and return before their commit. Each succeeds or fails on its own."""
+        """Append a Produce request's batches, and return a response that completes when they commit.
+
+        Each batch succeeds or fails independently.
+        """
         parts = self._parts
         received_ms = parts.clock.monotonic_ms()
         if request.version < PRODUCE_BATCHES_SINCE_VERSION:
@@ -149,7 +155,11 @@ class KafkaProduceHandler:
     def _prepare_entries(
         self, request: KafkaRequest[ProduceRequest], pending_response: _PendingProduceResponse
     ) -> tuple[list[BatchEntry], int]:
-        """Give each batch a preliminary result. Return the batches to append, and their memory cost."""
+        """Add a result for each batch to the response, and return the batches to append and their size.
+
+        Each result starts as REQUEST_TIMED_OUT, or as the error that rejects its whole request or topic.
+        The size includes an allowance for each batch's overhead in memory.
+        """
         entries: list[BatchEntry] = []
         size_bytes = 0
         refused_whole = self._request_error(request)
@@ -194,7 +204,10 @@ class KafkaProduceHandler:
     async def _open_transaction_in_partitions(
         self, request: KafkaRequest[ProduceRequest], entries: list[BatchEntry]
     ) -> dict[int, Exception]:
-        """Open the transaction in each batch's partition. Return failures by entry number, from 1."""
+        """Make sure that the producer's transaction is open in the partition of each batch.
+
+        Return the errors, keyed by the batch's position in `entries`, counting from 1.
+        """
         parts = self._parts
         refusals = dict[int, Exception]()
         name = request.body.transactional_id or ""
@@ -233,7 +246,10 @@ class KafkaProduceHandler:
         received_ms: float,
         refusal: Exception | None,
     ) -> None:
-        """Append one batch unless it has a `refusal`. Its result is set when it commits or fails."""
+        """Validate one batch and append it, or fail it with the error `refusal` if that is given.
+
+        This does not wait for the commit. A callback fills in the batch's result later.
+        """
         parts, call, (name, batch, answer) = self._parts, request.call, entry
         previous_result = following = None
         try:
@@ -277,9 +293,10 @@ class KafkaProduceHandler:
     def _track_sequence(
         self, call: IncomingCall, draft: BatchDraft, answer: BatchResult
     ) -> tuple[BatchResult | None, SequenceKey]:
-        """Remember a batch's result, so that an error of the producer's next batch can refer to it.
+        """Remember an idempotent batch's result, and look up that of the producer's previous batch.
 
-        Return the previous batch's result if that is unacknowledged, and the key of this batch's result.
+        `_batch_error_code` needs the previous result to report a sequence gap correctly. Return that
+        result (None if it was acknowledged or is unknown), and the key under which the new one is stored.
         """
         answers = self._unacknowledged
         sequence = draft.base_sequence
@@ -302,12 +319,16 @@ class KafkaProduceHandler:
 
 
 def _batch_error_code(error: StreamlogError, previous_result: BatchResult | None) -> int:
-    """Return the error code for a batch, given the answer to the batch before it.
+    """Return the Kafka error code for a failed batch, given the result of the producer's previous batch.
 
-    A gap in the sequence that a retry will fill is not reported as a gap, because librdkafka would
-    resend all unacknowledged batches under a new epoch, including the stored ones. A producer must
-    raise its epoch if the log has forgotten it or its topic was recreated. A batch older than the
-    window is never reported as a duplicate, because clients take that as success.
+    Sequence errors need care:
+    - If the previous batch failed and will be retried, this batch gets the same code. After an
+      out-of-order error, librdkafka would resend all unacknowledged batches under a new epoch, including
+      the stored ones.
+    - If the log has forgotten the producer, or the topic was recreated, the code is UNKNOWN_PRODUCER_ID,
+      so that the producer raises its epoch.
+    - A batch that is too old to be recognized is never reported as a duplicate, because clients take that
+      as success.
     """
     if error.reason in (Reason.QUOTA_EXCEEDED, Reason.CONCURRENT_TRANSACTIONS):
         return ErrorCode.NOT_ENOUGH_REPLICAS

@@ -29,7 +29,10 @@ FETCH_BATCHES_SINCE_VERSION: Final = 4
 async def convert_message_sets(
     parts: KafkaNodeServices, request: KafkaRequest[ProduceRequest]
 ) -> None:
-    """Convert a request's message sets to batches. A malformed set stays, and is refused later."""
+    """Convert the legacy message sets in an old Produce request to record batches, in place.
+
+    A malformed message set is left as it is, and is rejected when its batch is validated.
+    """
     for topic in request.body.topic_data:
         for data in topic.partition_data if request.call.permit.allows(topic.name) else ():
             with suppress(MalformedPayload):
@@ -43,7 +46,7 @@ async def fetch_any_version(
     fetch: Callable[[KafkaRequest[FetchRequest]], Awaitable[FetchResponse]],
     request: KafkaRequest[FetchRequest],
 ) -> FetchResponse:
-    """Call `fetch`, and convert its batches if the client cannot read them."""
+    """Call `fetch`, and convert its record batches to legacy message sets for Fetch versions 0 to 3."""
     while True:
         response = await fetch(request)
         has_records = (each.records for topic in response.responses for each in topic.partitions)
@@ -55,10 +58,11 @@ async def fetch_any_version(
 
 
 def _convert_batches(request: FetchRequest, response: FetchResponse, magic: int) -> bool:
-    """Convert batches to message sets, up to the size limit. The client asks again for the rest.
+    """Convert a Fetch response's batches to legacy message sets in place, within its size limits.
 
-    A message set cannot express holes, so a client that got only holes would ask for them forever.
-    In that case, move the request's offset past them, and return True to have it fetched again.
+    A message set cannot skip offsets that have no records. So if a partition's batches yield no messages,
+    the client would ask for the same offset forever. In that case, this advances the request's offset and
+    returns True, and the caller must fetch again.
     """
     has_moved = False
     room = max(1, min(request.max_bytes, RESPONSE_BYTES_MAX))

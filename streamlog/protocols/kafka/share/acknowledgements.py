@@ -32,9 +32,9 @@ Acknowledgement = tuple[Partition, int, int]
 async def settle_acknowledgements(
     parts: KafkaNodeServices, request: KafkaRequest[Any], session: ShareSession
 ) -> dict[Partition, PartitionOutcome]:
-    """Settle the acknowledgements, and return an outcome for each named partition.
+    """Apply a share consumer's acknowledgements to its queue, and return a result for each partition.
 
-    A session that is closing also releases its other records.
+    If the request closes the share session, the records that it did not acknowledge are released too.
     """
     outcomes: dict[Partition, PartitionOutcome] = {}
     batches: dict[Partition, list[Any]] = {}
@@ -74,7 +74,10 @@ async def settle_acknowledgements(
 def _validate_acknowledgements(
     partition: Partition, batches: Sequence[Any], session: ShareSession
 ) -> tuple[PartitionOutcome, list[Acknowledgement]]:
-    """Validate a partition's acknowledgements. If one is invalid, none is returned."""
+    """Check a partition's acknowledgement batches, and expand them to one acknowledgement per offset.
+
+    Return the partition's error code and message, and the list, which is empty if any batch is invalid.
+    """
     found: list[Acknowledgement] = []
     end = 0
     for batch in batches:
@@ -101,7 +104,10 @@ async def _settle_part(
     session: ShareSession,
     part: list[Acknowledgement],
 ) -> dict[Partition, PartitionOutcome]:
-    """Settle acknowledgements in one call. Return an error for each partition with an expired lease."""
+    """Send these acknowledgements to the queue in one Settle call.
+
+    Return an error for each partition in which a record's lease had already ended.
+    """
     by_type: dict[int, list[tuple[Partition, int]]] = {}
     for partition, offset, kind in part:
         by_type.setdefault(kind, []).append((partition, offset))

@@ -41,9 +41,10 @@ class ShareGroupAdmin:
         self.directory = ShareGroupDirectory(parts)
 
     def list_groups(self, types: Collection[str]) -> Iterator[ListedGroup]:
-        """Yield the share groups whose queues this node coordinates.
+        """Yield a ListGroups entry for each share group that this node coordinates.
 
-        A queue that no share consumer created is included only if `types` asks for share groups.
+        A share group is a queue. Queues that were not created by a share consumer are listed only if the
+        filter `types` explicitly includes "share".
         """
         for queue in self._parts.queues.coordinators.running_queues():
             if SHARE_GROUP_TYPE in types or (
@@ -56,7 +57,7 @@ class ShareGroupAdmin:
     async def describe(
         self, request: KafkaRequest[describe.ShareGroupDescribeRequest]
     ) -> describe.ShareGroupDescribeResponse:
-        """Describe each group once. Every member is assigned all partitions of its topics."""
+        """Answer ShareGroupDescribe. Each member is shown with all partitions of its topics."""
         groups = []
         call = request.call
         for name in dict.fromkeys(request.body.group_ids):
@@ -90,7 +91,10 @@ class ShareGroupAdmin:
     async def describe_offsets(
         self, request: KafkaRequest[offsets.DescribeShareGroupOffsetsRequest]
     ) -> offsets.DescribeShareGroupOffsetsResponse:
-        """Return the start offsets. As in Kafka, an unknown group has no offsets and no error."""
+        """Answer DescribeShareGroupOffsets with the first unfinished offset of each partition.
+
+        As in Kafka, an unknown group has no offsets and no error.
+        """
         groups = []
         for name, wanted in {each.group_id: each.topics for each in request.body.groups}.items():
             await asyncio.sleep(0)
@@ -146,9 +150,10 @@ class ShareGroupAdmin:
     async def delete_offsets(
         self, request: KafkaRequest[forget.DeleteShareGroupOffsetsRequest]
     ) -> forget.DeleteShareGroupOffsetsResponse:
-        """Unbind the topics from the group's queue, so that the next member starts at their ends.
+        """Handle DeleteShareGroupOffsets, so that the next member starts at the ends of these topics.
 
-        A queue cannot lose its last topic, so in that case it is purged instead.
+        This unbinds the topics from the group's queue. A queue must keep at least one topic, so if all
+        its topics are named, the queue is purged instead.
         """
         name = request.body.group_id
         definition = await self._require_empty_share_group(request, name)
@@ -184,7 +189,10 @@ class ShareGroupAdmin:
     async def _require_empty_share_group(
         self, request: KafkaRequest[Any], name: str
     ) -> pb.QueueDefinition:
-        """Return a queue's definition. Raise an error unless it is a share group without members."""
+        """Return the definition of a share group's queue, after checking that it may be changed.
+
+        Raises an error if the group has members, or if the queue was not created by a share consumer.
+        """
         definition = await self._queue_definition(request, name)
         if SHARE_GROUP_LABEL not in definition.labels:
             why = f"no share consumer created the queue {name}: change it with `streamlog queue`"
@@ -202,7 +210,10 @@ class ShareGroupAdmin:
         ).queue.definition
 
     def _check_may_exist(self, name: str) -> None:
-        """Raise UNKNOWN_QUEUE early, so that a lookup never creates the internal topic of queues."""
+        """Raise UNKNOWN_QUEUE if the name is invalid, or if the cluster has never had any queue.
+
+        Without this check, looking up a queue would create the internal topic that stores queues.
+        """
         if self._parts.queues.coordinators.topic.known_topic is None:
             raise unknown_native_queue(name[:255])
         try:
@@ -214,7 +225,7 @@ class ShareGroupAdmin:
 def delete_offsets_error_response(
     _: object, error: StreamlogError
 ) -> forget.DeleteShareGroupOffsetsResponse:
-    """Return the answer when the whole request is refused."""
+    """Return a DeleteShareGroupOffsets response that reports an error for the whole request."""
     return forget.DeleteShareGroupOffsetsResponse(
         0, kafka_error_code(error, coordinator=True), error.message
     )

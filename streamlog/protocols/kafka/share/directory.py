@@ -46,9 +46,10 @@ _VERSION: Final = 1
 
 
 class ShareGroupDirectory(CoordinatorForwarder[QueueCoordinator]):
-    """Sends queries and member reports to the coordinator of a share group, and serves them there.
+    """Tracks the members of share groups for admin tools, and looks up the groups' start offsets.
 
-    Its caller checks the user's permissions.
+    The data is at each group's coordinator. This class both sends the calls to that node and answers them
+    there. It checks no permissions, so its caller must.
     """
 
     def __init__(self, parts: KafkaNodeServices) -> None:
@@ -67,7 +68,10 @@ class ShareGroupDirectory(CoordinatorForwarder[QueueCoordinator]):
     # At the node that took the request.
 
     async def report_member(self, group: str, member: Member) -> None:
-        """Report a member to the coordinator. This never fails, and delays its heartbeat only briefly."""
+        """Pass a member's heartbeat on to the group's coordinator, so that tools can list the member.
+
+        Errors are ignored, and the call takes at most REPORT_TIMEOUT_MS.
+        """
         if (
             self._clock.monotonic_ms() < self._paused_until_ms
             or not self._coordinators.topic.known_topic
@@ -93,7 +97,7 @@ class ShareGroupDirectory(CoordinatorForwarder[QueueCoordinator]):
         )
 
     async def start_offsets(self, name: str) -> dict[PartitionId, int]:
-        """Return for each partition the first offset that the queue is not done with."""
+        """Return the share group's start offset in each partition: its first unfinished record."""
         to = await self._partition_of(name)
         payload = await self._call_coordinator(
             to, "ShareStartOffsets", StringValue(value=name), QueueChange
@@ -103,7 +107,10 @@ class ShareGroupDirectory(CoordinatorForwarder[QueueCoordinator]):
     # At the coordinator.
 
     def state_of(self, queue: RunningQueue) -> str:
-        """Return the group's state. A native worker that waits for messages also makes it stable."""
+        """Return the share group's state, "Stable" or "Empty".
+
+        It is stable if it has a live member, or if a native client is waiting for the queue's messages.
+        """
         is_used = self._live_members(queue) or queue.description().status.waiting_receivers
         return STABLE if is_used else EMPTY
 

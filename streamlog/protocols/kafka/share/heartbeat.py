@@ -65,7 +65,10 @@ class ShareHeartbeatHandler:
         """
 
     async def handle(self, request: HeartbeatRequest) -> ShareGroupHeartbeatResponse:
-        """Handle a heartbeat. The member's epoch rises with each assignment, but fences nothing."""
+        """Handle a ShareGroupHeartbeat, and assign the member all partitions of its topics.
+
+        The member epoch increases with each new assignment, but a stale epoch is never rejected.
+        """
         body = request.body
         view = self._parts.cluster.view
         check_queue_name(body.group_id)
@@ -109,7 +112,10 @@ class ShareHeartbeatHandler:
     def error_response(
         self, request: HeartbeatRequest, error: StreamlogError
     ) -> ShareGroupHeartbeatResponse:
-        """Return the error response, and log a permanent error, because clients drop most texts."""
+        """Return the response to a failed heartbeat.
+
+        A permanent error is also logged, because clients rarely show the error's message.
+        """
         call = request.call
         reason = error.message
         is_temporary = error.reason.info.retriable or error.reason is Reason.UNKNOWN_MEMBER
@@ -121,7 +127,10 @@ class ShareHeartbeatHandler:
         return ShareGroupHeartbeatResponse(0, kafka_error_code(error, coordinator=True), reason)
 
     async def _ensure_queue_reads(self, request: HeartbeatRequest, topics: list[str]) -> None:
-        """Create the queue or bind the missing topics, with the user's own permissions."""
+        """Make sure that the share group's queue exists and is bound to these topics.
+
+        Creating or altering the queue requires the permissions of the heartbeat's user.
+        """
         if (found := await _find_queue_definition(request)) and {*topics} <= {*bound_topics(found)}:
             return
         name = request.body.group_id
@@ -142,7 +151,10 @@ class ShareHeartbeatHandler:
 def _updated_membership(
     body: ShareGroupHeartbeatRequest, known: ShareMembership | None
 ) -> ShareMembership:
-    """Return the updated membership. Clients name topics only after a change or a lost response."""
+    """Return the member's subscription after a heartbeat: a new one if it names topics, or else `known`.
+
+    Clients name their topics only after a change or a lost response.
+    """
     names = body.subscribed_topic_names
     if body.member_epoch == JOIN_EPOCH and not names:
         raise invalid_request_error("a member that joins (epoch 0) must name topics")

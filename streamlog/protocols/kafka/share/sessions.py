@@ -32,15 +32,15 @@ RECEIPTS_MAX: Final = limits.SETTLE_RECEIPTS_MAX
 
 
 class _SessionRefused(Exception):
-    """The request has no valid session, so the client must open a new one."""
+    """The request's share session is unknown or has the wrong epoch. The client must open a new one."""
 
 
 async def fetch_records(
     parts: KafkaNodeServices, request: KafkaRequest[share_fetch.ShareFetchRequest]
 ) -> share_fetch.ShareFetchResponse:
-    """Settle the request's acknowledgements, and then receive records.
+    """Handle ShareFetch: apply the request's acknowledgements, and then lease records from the queue.
 
-    The response lists the partitions that were named, or that have records or errors.
+    The response lists the partitions that the request named, and any others that have records or errors.
     """
     body = request.body
     view = parts.cluster.view
@@ -98,7 +98,7 @@ async def fetch_records(
 async def acknowledge(
     parts: KafkaNodeServices, request: KafkaRequest[share_acknowledge.ShareAcknowledgeRequest]
 ) -> share_acknowledge.ShareAcknowledgeResponse:
-    """Settle the acknowledgements, and respond when they are committed."""
+    """Handle ShareAcknowledge, and respond once the acknowledgements are committed."""
     try:
         session = _advance_session(request, may_open=False)
     except _SessionRefused as refusal:
@@ -115,7 +115,10 @@ async def acknowledge(
 
 
 def _advance_session(request: KafkaRequest[Any], *, may_open: bool) -> ShareSession:
-    """Open, advance or close the request's session. Raises _SessionRefused or INVALID_REQUEST."""
+    """Return the request's share session, after opening, advancing or closing it as its epoch says.
+
+    Raises _SessionRefused or INVALID_REQUEST.
+    """
     body = request.body
     epoch = request.body.share_session_epoch
     check_queue_name(body.group_id or "")
@@ -149,7 +152,7 @@ def _update_session_partitions(
     session: ShareSession,
     named: Iterable[Partition],
 ) -> Iterable[Partition]:
-    """Add and remove the session's partitions as the request says, and return them."""
+    """Add the `named` partitions to the share session, remove the forgotten ones, and return all."""
     session.partitions.update(dict.fromkeys(named))
     for topic in request.body.forgotten_topics_data:
         for number in topic.partitions:
@@ -188,7 +191,11 @@ async def _receive_from_queue(
 
 
 def _code_for_fetch(error: StreamlogError) -> ErrorCode:
-    """Return a code that consumers can handle. A later heartbeat recreates a missing queue."""
+    """Return the error code for a failed ShareFetch, limited to the codes that share consumers handle.
+
+    Any error but a denied permission is reported as retriable. That includes a missing queue, because a
+    later heartbeat recreates it.
+    """
     if error.reason is Reason.PERMISSION_DENIED:
         return ErrorCode.TOPIC_AUTHORIZATION_FAILED
     return ErrorCode.NOT_LEADER_OR_FOLLOWER

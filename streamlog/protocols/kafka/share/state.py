@@ -16,7 +16,7 @@ Partition = tuple[bytes, int]
 
 @dataclass(slots=True)
 class ShareMembership:
-    """The state that a share consumer's heartbeats maintain."""
+    """A share consumer's subscribed topics and last assignment, as its heartbeats have set them."""
 
     topics: tuple[str, ...]
     rack: str | None = None
@@ -28,7 +28,7 @@ class ShareMembership:
 
 @dataclass(slots=True)
 class ShareSession:
-    """The state that a share consumer's fetches and acknowledgements maintain."""
+    """A share consumer's fetch session: its epoch, its partitions, and its unacknowledged records."""
 
     epoch: int = 0
     """The epoch of the session's last request."""
@@ -39,7 +39,7 @@ class ShareSession:
 
 @dataclass(slots=True)
 class ShareConsumer:
-    """The share consumer on one connection."""
+    """The state of the share group member that uses one connection: its membership and fetch session."""
 
     group_and_member: tuple[str | None, str | None] = (None, None)
     """The group id and the member id."""
@@ -47,7 +47,7 @@ class ShareConsumer:
     session: ShareSession | None = None
 
     def for_member(self, group: str | None, member_id: str | None) -> ShareConsumer:
-        """Return this object for a member, after resetting it if it belonged to another member."""
+        """Return self, after clearing the state if the connection's group or member id has changed."""
         if self.group_and_member != (group, member_id):
             self.group_and_member = (group, member_id)
             self.membership = None

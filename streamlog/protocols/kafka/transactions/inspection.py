@@ -36,7 +36,10 @@ _NO_EPOCH: Final = -1
 async def list_transactions(
     parts: KafkaNodeServices, request: KafkaRequest[listed.ListTransactionsRequest]
 ) -> listed.ListTransactionsResponse:
-    """List the transactional ids that this node coordinates. Clients ask every node."""
+    """List the transactional ids that this node coordinates.
+
+    A client gets the full list by sending ListTransactions to every node.
+    """
     body = request.body
     now_ms = parts.clock.wall_ms()
     states = frozenset(body.state_filters)
@@ -79,7 +82,7 @@ def _has_run_longer(entry: Entry, duration_ms: int, now_ms: int) -> bool:
 async def describe_transactions(
     parts: KafkaNodeServices, request: KafkaRequest[described.DescribeTransactionsRequest]
 ) -> described.DescribeTransactionsResponse:
-    """Describe each named transactional id once."""
+    """Answer DescribeTransactions. An id that the request names several times is described once."""
     states = []
     for name in dict.fromkeys(request.body.transactional_ids):
         await asyncio.sleep(0)  # A request may have thousands of ids.
@@ -120,7 +123,7 @@ def _describe_transaction(
 async def describe_producers(
     parts: KafkaNodeServices, request: KafkaRequest[producers.DescribeProducersRequest]
 ) -> producers.DescribeProducersResponse:
-    """Describe the producers that each partition's leader remembers."""
+    """Answer DescribeProducers with each partition's known producers and their open transactions."""
     topics = []
     for topic in request.body.topics:
         answers = []
@@ -196,7 +199,11 @@ def abort_error_response(
 
 
 def _abort_error_code(error: StreamlogError) -> ErrorCode:
-    """Return the code for a failed abort. Kafka's admin client retries only after a leader change."""
+    """Return the Kafka error code for a failed abort of a transaction.
+
+    Most temporary errors become NOT_LEADER_OR_FOLLOWER, because Kafka's admin client retries only after
+    a change of leader.
+    """
     code = kafka_error_code(error)
     if error.reason.info.retriable and code is not ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
         return ErrorCode.NOT_LEADER_OR_FOLLOWER

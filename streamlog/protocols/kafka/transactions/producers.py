@@ -49,7 +49,7 @@ _PartitionErrors = dict[tuple[str, int], ErrorCode]
 
 
 async def init_producer(parts: KafkaNodeServices, request: _InitRequest) -> _InitResponse:
-    """Allocate a producer id, or give a transactional id its next epoch."""
+    """Handle InitProducerId: allocate a producer id, or raise the epoch of a transactional producer."""
     body = request.body
     user = request.call.principal.user
     if (name := body.transactional_id) is None:  # Such producers raise their own epochs.
@@ -81,7 +81,7 @@ def init_error_response(request: _InitRequest, error: StreamlogError) -> _InitRe
 async def add_partitions(
     parts: KafkaNodeServices, request: _AddPartitionsRequest
 ) -> _AddPartitionsResponse:
-    """Add all partitions to the transaction, or none if any is unknown or forbidden."""
+    """Handle AddPartitionsToTxn. If any partition is unknown or forbidden, none is added."""
     body = request.body
     partitions = []
     refused: _PartitionErrors = {}
@@ -123,7 +123,7 @@ def _add_partitions_response(
 
 
 async def add_offsets(parts: KafkaNodeServices, request: _AddOffsetsRequest) -> _AddOffsetsResponse:
-    """Add a consumer group to the transaction."""
+    """Handle AddOffsetsToTxn, which lets the transaction commit offsets for a consumer group."""
     body = request.body
     name = request.body.transactional_id
     producer = producer_of(body.producer_id, body.producer_epoch)
@@ -145,16 +145,21 @@ def add_offsets_error_response(
 
 
 class OffsetCommitConnectionFence:
-    """Remembers the newest connection on which each producer without KIP-890 sent TxnOffsetCommit.
+    """Rejects a TxnOffsetCommit that arrives late on a connection that its producer has since replaced.
 
-    A request that was delayed on an older connection would replace the offsets of a later transaction.
+    Such a request would overwrite the offsets of a later transaction. So this remembers each producer's
+    newest connection. Producers that use KIP-890 do not need it, because each of their transactions has
+    its own epoch.
     """
 
     def __init__(self) -> None:
         self._connected_ms: dict[tuple[int, str], float] = {}
 
     def check_connection(self, request: _OffsetCommitRequest) -> None:
-        """Record the request's connection, or close it if the producer has used a newer one."""
+        """Raise CloseConnection if the producer has already sent offsets on a newer connection.
+
+        Otherwise remember the request's connection as the producer's newest.
+        """
         key = request.body.producer_id, request.body.group_id
         if request.connected_ms < self._connected_ms.get(key, request.connected_ms):
             raise CloseConnection("the producer has sent offsets on a newer connection")
@@ -169,7 +174,10 @@ async def commit_offsets(
     connections: OffsetCommitConnectionFence,
     request: _OffsetCommitRequest,
 ) -> _OffsetCommitResponse:
-    """Stage offsets at their group's coordinator, which receives this request."""
+    """Handle TxnOffsetCommit: store a group's offsets, to take effect when the transaction commits.
+
+    Clients send this request to the group's coordinator.
+    """
     body = request.body
     groups = parts.native.group_coordinators
     producer = producer_of(body.producer_id, body.producer_epoch)
@@ -217,18 +225,22 @@ def _commit_offsets_response(
 
 
 class EarlyCommitTracker:
-    """Gives a commit that may have overtaken its transaction's batches a second chance.
+    """Lets a producer retry once if its EndTxn arrives before the batches of its transaction.
 
-    If the network thread of Java's producer is paused at the wrong moment, it sends EndTxn ahead of
-    the batches. With KIP-890 no transaction is running yet, and the code for that is fatal for the
-    producer. After a retriable code, it sends the batches first and then commits again.
+    Java's producer sends EndTxn ahead of the batches if its network thread is paused at the wrong moment.
+    With KIP-890 no transaction is open yet, and the usual error for that is fatal for the producer. After
+    a retriable error instead, the producer sends the batches first and then commits again.
     """
 
     def __init__(self) -> None:
         self._refused_producers: dict[Producer, None] = {}
 
     def error_to_report(self, producer: Producer, error: StreamlogError) -> StreamlogError:
-        """Return the error with which to refuse a commit that failed with `error`."""
+        """Return the error to send for a failed EndTxn.
+
+        A producer's first INVALID_TRANSACTION_STATE becomes the retriable CONCURRENT_TRANSACTIONS. Any
+        other error is returned unchanged.
+        """
         if (
             error.reason is not Reason.INVALID_TRANSACTION_STATE
             or producer in self._refused_producers
@@ -270,11 +282,12 @@ def end_error_response(request: _EndRequest, error: StreamlogError) -> end_txn.E
 async def _close_if_outdated_connection(
     parts: KafkaNodeServices, request: KafkaRequest[Any], name: str
 ) -> None:
-    """Close a connection that the producer may have abandoned. If it has not, it reconnects.
+    """Raise CloseConnection if the producer may have abandoned the connection of this request.
 
-    In the older flow, nothing in a request says which transaction it belongs to. A delayed EndTxn
-    would end the next transaction early. A delayed add would begin an empty transaction, whose abort
-    would then be reported to a producer that repeats its commit.
+    A producer that still uses the connection simply reconnects. Without KIP-890, a request does not say
+    which transaction it belongs to. A delayed EndTxn would end the next transaction early. A delayed
+    AddPartitionsToTxn or AddOffsetsToTxn would begin an empty transaction, whose abort would then be
+    reported to a producer that repeats its commit.
     """
     coordinator = (await parts.transactions.routing.find_coordinator(name)).coordinator
     if coordinator.is_connection_outdated(name, request.connected_ms):
@@ -282,7 +295,7 @@ async def _close_if_outdated_connection(
 
 
 def producer_of(producer_id: int, epoch: int) -> Producer:
-    """Return the producer with a request's id and epoch. Raises UNKNOWN_TRANSACTIONAL_ID."""
+    """Build a `Producer` from an id and an epoch. Raises UNKNOWN_TRANSACTIONAL_ID if one is negative."""
     if producer_id < 0 or epoch < 0:
         raise StreamlogError(
             Reason.UNKNOWN_TRANSACTIONAL_ID,
@@ -294,7 +307,11 @@ def producer_of(producer_id: int, epoch: int) -> Producer:
 def _coordinator_error_code(
     request: KafkaRequest[Any], error: StreamlogError, fenced_since: int = 2
 ) -> ErrorCode:
-    """Return the code of a coordinator's error. Older versions have no code for a fenced producer."""
+    """Return the Kafka code for an error from the transaction coordinator.
+
+    A fenced producer gets PRODUCER_FENCED from request version `fenced_since` on, and
+    INVALID_PRODUCER_EPOCH in older versions.
+    """
     code = kafka_error_code(error, coordinator=True)
     is_fenced = code is ErrorCode.INVALID_PRODUCER_EPOCH and request.version >= fenced_since
     return ErrorCode.PRODUCER_FENCED if is_fenced else code

@@ -38,17 +38,17 @@ TRAFFIC_METRICS: Final = ("records_in", "bytes_in", "records_out", "bytes_out")
 LAG_METRICS: Final = ("lag_records", "lag_seconds")
 
 Row = Sequence[float]
-"""A value for each name of TRAFFIC, of LAG, or of QUEUE."""
+"""A value for each name of TRAFFIC_METRICS, of LAG_METRICS, or of QUEUE_METRICS."""
 KeyT = TypeVar("KeyT", int, str)
 
 _IDLE_ROW: Final = (0,) * len(TRAFFIC_METRICS)
 
 
 class _CompactTable(Generic[KeyT]):
-    """Stores rows by key, in a fifth of the memory that a dict of tuples takes."""
+    """A read-only map from keys to rows of numbers, in a fifth of the memory of a dict of tuples."""
 
     def __init__(self, rows: Mapping[KeyT, Row], others: Row | None) -> None:
-        """Store the rows. `others` is the row for any missing key, or None if that is unknown."""
+        """Store the rows. `get` returns `others` for a missing key, where None means "no data"."""
         self._keys: list[KeyT] = sorted(rows)
         self._values = array("d", chain.from_iterable(rows[key] for key in self._keys))
         self._default_row = others
@@ -63,7 +63,7 @@ class _CompactTable(Generic[KeyT]):
 
 @dataclass(frozen=True, slots=True)
 class _TrafficStep:
-    """Records and bytes of the step that ends at `time_ms`."""
+    """The records and bytes produced and fetched in the 10-second interval that ends at `time_ms`."""
 
     time_ms: int
     node: Row
@@ -72,7 +72,10 @@ class _TrafficStep:
 
 @dataclass(frozen=True, slots=True)
 class _Sample:
-    """Rows of consumer groups or queues, valid from `time_ms` to the next sample or `until_ms`."""
+    """One measurement of all consumer groups, or of all queues, with a row of values for each name.
+
+    It applies from `time_ms` until the next sample, but not beyond `until_ms`.
+    """
 
     time_ms: int
     until_ms: int
@@ -80,9 +83,10 @@ class _Sample:
 
 
 class MetricHistory:
-    """Records the history of one node, and of the consumer groups and queues that it coordinates.
+    """Keeps the last hour of a node's traffic, consumer group lag and queue metrics, in 10-second steps.
 
-    Invariant: `_traffic`, `_lag_samples` and `_queue_samples` are sorted by time, with at most one item per step.
+    Invariant: `_traffic`, `_lag_samples` and `_queue_samples` are sorted by time, with at most one item
+    per step.
     """
 
     def __init__(self, metadata: MetadataService, view: ClusterView, clock: Clock) -> None:
@@ -100,9 +104,9 @@ class MetricHistory:
         """The traffic of the last complete step by topic id. `_current_traffic` has that of the current step."""
 
     def current_traffic_row(self, topic_id: int) -> list[int]:
-        """Return a topic's traffic counters for the current step, in the order of TRAFFIC.
+        """Return a topic's counters for the current 10-second step, for the caller to increment.
 
-        The caller adds to them in place.
+        They are in the order of TRAFFIC_METRICS.
         """
         self._advance_step()
         row = self._current_traffic.get(topic_id)
@@ -111,12 +115,18 @@ class MetricHistory:
         return row
 
     def record_group_lags(self, groups: Sequence[GroupTotals], interval_ms: int) -> None:
-        """Record the lag of the node's consumer groups. The next call comes after `interval_ms`."""
+        """Record the current lag of the consumer groups that this node coordinates.
+
+        `interval_ms` is the time between calls, which determines how long the sample stays valid.
+        """
         rows = {str(each.group): (each.records, each.lag_ms / 1_000) for each in groups}
         self._add_sample(self._lag_samples, rows, interval_ms)
 
     async def sample_queues(self, interval_ms: int) -> None:
-        """Measure the queues that the node coordinates. The next call comes after `interval_ms`."""
+        """Record the current backlog and rates of the queues that this node coordinates.
+
+        `interval_ms` is the time between calls, which determines how long the sample stays valid.
+        """
         self._add_sample(self._queue_samples, await self.queue_sampler.sample(), interval_ms)
 
     def _add_sample(
@@ -129,7 +139,7 @@ class MetricHistory:
         samples.append(_Sample(self._current_step_ms, until_ms, _CompactTable(rows, None)))
 
     def _advance_step(self) -> None:
-        """Store the current step and begin a new one, if the clock has left the current step."""
+        """If the current 10-second step is over, add its traffic to the history and begin the next."""
         time_ms = self._clock.wall_ms() // STEP_MS * STEP_MS
         if time_ms == self._current_step_ms:
             return
@@ -149,7 +159,10 @@ class MetricHistory:
     async def get_metric_history(
         self, request: pb.GetMetricHistoryRequest
     ) -> pb.GetMetricHistoryResponse:
-        """Return the requested series. Raises UNKNOWN_TOPIC, INVALID_TOPIC_NAME, INVALID_REQUEST."""
+        """Return the last hour of metrics for this node, or for one topic, consumer group or queue.
+
+        Raises UNKNOWN_TOPIC, INVALID_TOPIC_NAME or INVALID_REQUEST.
+        """
         choices = request.topic, request.group, request.queue, request.topic_rates
         if len([each for each in choices if each]) > 1:
             why = "set at most one of topic, group, queue and topic_rates"

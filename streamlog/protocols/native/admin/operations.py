@@ -23,9 +23,9 @@ REBALANCE_MOVES_DEFAULT = 100
 
 
 class OperationsService:
-    """Passes operators' requests to `streamlog.cluster.operations`.
+    """Serves the AdminService methods that drain and remove nodes, set controllers and move replicas.
 
-    A change is committed by the time its method returns.
+    It delegates to `streamlog.cluster.operations`. Each method returns after its change is committed.
     """
 
     def __init__(
@@ -45,7 +45,7 @@ class OperationsService:
     async def set_node_condition(
         self, request: pb.SetNodeConditionRequest
     ) -> pb.SetNodeConditionResponse:
-        """Put a node or a host into service or maintenance, or drain it."""
+        """Mark a node, or all nodes on its machine, as in service, in maintenance or draining."""
         try:
             condition = NodeCondition(request.condition)
         except ValueError:
@@ -75,7 +75,7 @@ class OperationsService:
         return pb.RemoveNodeResponse()
 
     async def set_controllers(self, request: pb.SetControllersRequest) -> pb.SetControllersResponse:
-        """Choose the nodes that vote on the metadata."""
+        """Set which nodes are controllers, meaning the voters of the cluster metadata's Raft group."""
         await self._cluster.operations.set_controllers(
             [NodeId(node_id) for node_id in request.node_ids], validate_only=request.validate_only
         )
@@ -84,7 +84,7 @@ class OperationsService:
     async def raise_cluster_version(
         self, request: pb.RaiseClusterVersionRequest
     ) -> pb.RaiseClusterVersionResponse:
-        """Enable the features of a newer release."""
+        """Raise the cluster version after an upgrade, which enables the newer release's features."""
         version = await self._cluster.operations.raise_cluster_version(
             request.version, validate_only=request.validate_only
         )
@@ -143,7 +143,7 @@ class OperationsService:
         return move
 
     async def rebalance(self, request: pb.RebalanceRequest) -> pb.RebalanceResponse:
-        """Move replicas towards an even spread, or say what would be moved."""
+        """Move replicas to spread them evenly over the nodes. With `validate_only`, only plan that."""
         count = request.moves_max or REBALANCE_MOVES_DEFAULT
         if count > ASSIGNMENTS_MAX:
             raise StreamlogError(

@@ -25,7 +25,7 @@ class _Totals(NamedTuple):
 
 
 class QueueSampler:
-    """Turns the totals of queues into rates, by comparing each sample with the one before."""
+    """Measures each queue's backlog, and its delivery and acknowledgement rates since the last sample."""
 
     def __init__(self, clock: Clock) -> None:
         self.get_running_queues: Callable[[], Sequence[RunningQueue]] = tuple
@@ -36,7 +36,10 @@ class QueueSampler:
         """The totals of each queue, by its name and time of creation."""
 
     async def sample(self) -> dict[str, tuple[float, ...]]:
-        """Return the metrics of each queue, except for queues that have just moved to this node."""
+        """Return the values of QUEUE_METRICS for each queue that this node runs, by queue name.
+
+        A queue that has just moved to this node is left out, because a rate needs an earlier sample.
+        """
         before = self._totals
         self._totals = {}
         before_ms = self._sampled_ms
@@ -69,9 +72,9 @@ class QueueSampler:
 def _fullest_of_each_owner(
     rows: dict[str, tuple[float, ...]], owners: dict[str, str]
 ) -> dict[str, tuple[float, ...]]:
-    """Keep QUEUES_KEPT_MAX rows, picking each owner's fullest queues in turn.
+    """Reduce the queues' metric rows to QUEUES_KEPT_MAX, taking each user's fullest queues in turn.
 
-    An owner with many queues therefore cannot push out the queues of others.
+    A user who owns many queues therefore cannot push out the queues of other users.
     """
     taken = Counter[str]()
     ranks = dict[str, int]()

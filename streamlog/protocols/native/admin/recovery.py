@@ -26,7 +26,10 @@ _LOG = logging.getLogger(__name__)
 
 
 class RecoveryService(CallerBoundService):
-    """Forces the recovery of a Raft group from this node's replica."""
+    """Restarts a partition or the cluster metadata from this node's replica after a majority is lost.
+
+    Records that only the lost replicas had are lost, so the operator must confirm the request.
+    """
 
     def __init__(
         self,
@@ -44,10 +47,10 @@ class RecoveryService(CallerBoundService):
     async def recover_partition(
         self, request: pb.ForceRecoverPartitionRequest
     ) -> pb.ForceRecoverResponse:
-        """Recover a partition.
+        """Force a partition to continue from this node's replica alone, or report what that would do.
 
         Raises UNKNOWN_TOPIC, UNKNOWN_PARTITION, INVALID_REQUEST or RECOVERY_REFUSED.
-        REQUEST_TIMED_OUT means that the recovery was done, but the replica does not lead yet.
+        REQUEST_TIMED_OUT means that the recovery was done, but the replica is not the leader yet.
         """
         topic = self._metadata.find_topic(request.topic)
         if request.partition >= len(topic.partitions):
@@ -67,7 +70,10 @@ class RecoveryService(CallerBoundService):
     async def recover_metadata(
         self, request: pb.ForceRecoverMetadataRequest
     ) -> pb.ForceRecoverResponse:
-        """Recover the cluster's metadata. Raises as `recover_partition` does."""
+        """Force the cluster metadata to continue from this node's replica alone.
+
+        Dry runs and errors are as for `recover_partition`.
+        """
         return await self._recover_group(METADATA_GROUP, request, f"{self._view.cluster_id:032x}")
 
     async def _recover_group(
@@ -154,7 +160,10 @@ class RecoveryService(CallerBoundService):
 
 
 def _recovery_refused_error(creation: GroupCreation, error: RecoveryRefused) -> StreamlogError:
-    """Convert a refusal, adding the end of the local log if the Raft group could use that log."""
+    """Convert Raft's refusal of a forced recovery to a RECOVERY_REFUSED error for the operator.
+
+    If this replica's log is usable, the error's metadata says at which term and offset the log ends.
+    """
     if error.end is None:
         return StreamlogError(Reason.RECOVERY_REFUSED, error.reason)
     return StreamlogError(

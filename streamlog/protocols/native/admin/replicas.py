@@ -89,7 +89,10 @@ class ReplicaService:
         return sorted(replicas, key=lambda replica: (replica.topic, replica.partition))
 
     def _damaged_ranges(self, topic_id: int | None) -> list[pb.DamagedRange]:
-        """List the damaged ranges, except in deleted topics, whose files are removed anyway."""
+        """List the corrupt offset ranges on this node that are not repaired yet.
+
+        Deleted topics are left out, because their files will be removed anyway.
+        """
         ranges = []
         for damaged in self._damage.unrepaired.values():
             group = self._host.groups.get(damaged.group_id)

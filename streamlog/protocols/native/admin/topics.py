@@ -17,12 +17,16 @@ PAGE_SIZE_MAX = 1_000
 
 
 class TopicService:
-    """Administers topics. A change is committed by the time its method returns."""
+    """Serves AdminService's methods for topics. Each method returns after its change is committed."""
 
     def __init__(
         self, cluster: Cluster, metadata: MetadataService, check_unowned: Callable[[str], None]
     ) -> None:
-        """Create the service. `check_unowned` raises for a topic that the messaging core manages."""
+        """Create the service.
+
+        `check_unowned` raises an error for a topic that stores a messaging queue, which users must not
+        create, change or delete directly.
+        """
         self._cluster = cluster
         self._check_unowned = check_unowned
         self._metadata = metadata
@@ -76,7 +80,7 @@ class TopicService:
         return pb.AddPartitionsResponse(topic=self._metadata.topic_metadata(topic))
 
     async def delete_topic(self, request: pb.DeleteTopicRequest) -> pb.DeleteTopicResponse:
-        """Delete a topic. Its files are removed afterwards."""
+        """Delete a topic from the cluster metadata. The nodes remove its files later."""
         self._check_changeable(request.name)
         await self._cluster.delete_topic(request.name, topic_id=request.topic_id)
         return pb.DeleteTopicResponse()
@@ -84,7 +88,7 @@ class TopicService:
     async def list_topics(
         self, call: IncomingCall, request: pb.ListTopicsRequest
     ) -> pb.ListTopicsResponse:
-        """Return a page of topics, sorted by name (AIP-158)."""
+        """Return one page of the topics that the caller may see, sorted by name."""
         size = effective_page_size(request.page_size, PAGE_SIZE_MAX)
         after = decode_token(request.page_token, "ListTopics")
         seen = (topic for topic in self._cluster.view.topics() if call.permit.allows(topic.name))

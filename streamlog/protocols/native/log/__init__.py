@@ -1,5 +1,7 @@
 """LogService, the gRPC API for producing and fetching batches.
 
-`service` binds its methods. `produce` and `fetch` serve the two streams, and `trim` deletes records
-on request.
+- `service` binds each method to its handler.
+- `produce` and `fetch` serve the two streams.
+- `transactional` holds a produced batch back until its partition has joined its transaction.
+- `trim` deletes the records before an offset, and `erasure` removes the records with given keys.
 """

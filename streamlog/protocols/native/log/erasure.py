@@ -51,7 +51,11 @@ _LOG = logging.getLogger(__name__)
 
 
 class ErasureService:
-    """Orders erasures on the partitions that this node leads, and inspects its own replicas."""
+    """Serves EraseKeys, which physically removes all records with given keys, and DescribeErasure.
+
+    EraseKeys acts on the partitions that this node leads. DescribeErasure reports the progress of this
+    node's replicas.
+    """
 
     def __init__(
         self,
@@ -64,7 +68,7 @@ class ErasureService:
         evict_from_queues: Callable[[int], None],
         recorder: ErasureRecorder,
     ) -> None:
-        """Create the service. `evict_from_queues` drops a topic's records from the queues' memory."""
+        """Create the service. `evict_from_queues` drops a topic's records from the caches of queues."""
         self._settings = settings
         self._random = ports.random
         self._view = view
@@ -77,9 +81,10 @@ class ErasureService:
     async def erase_keys(
         self, call: IncomingCall, request: pb.EraseKeysRequest
     ) -> pb.EraseKeysResponse:
-        """Order the erasure in each partition independently.
+        """Make all replicas of the listed partitions erase the records with these keys.
 
-        Raises UNKNOWN_TOPIC, INTERNAL_TOPIC, UNSUPPORTED_VERSION or INVALID_REQUEST.
+        This returns once that instruction is committed. Partitions succeed or fail independently. Raises
+        UNKNOWN_TOPIC, INTERNAL_TOPIC, UNSUPPORTED_VERSION or INVALID_REQUEST.
         """
         check_not_internal(request.topic)
         partition_count = self._check_topic(request.topic, request.topic_id)
@@ -129,7 +134,10 @@ class ErasureService:
     async def describe_erasure(
         self, request: pb.DescribeErasureRequest
     ) -> pb.DescribeErasureResponse:
-        """Report where this node may still hold erased keys. Raises UNKNOWN_TOPIC, INVALID_REQUEST."""
+        """Report an erasure's progress on this node: which files may still contain the erased records.
+
+        Raises UNKNOWN_TOPIC or INVALID_REQUEST.
+        """
         topic_id = request.topic_id
         store = self._store
         self._check_topic(request.topic, topic_id)
@@ -178,7 +186,10 @@ class ErasureService:
         return self._data.tiering.has_erased(log, Position(order.position))
 
     async def _await_sweeps(self, topic_id: int, orders: Mapping[int, pb.ErasureOrdered]) -> None:
-        """Give the replicas a moment to check the object store, as they must after each restart."""
+        """Ask the replicas to check that the object store has no erased records left, and wait briefly.
+
+        A replica must repeat that check after each restart.
+        """
         sweeps = [
             sweep
             for log in self._store.logs_of(topic_id)

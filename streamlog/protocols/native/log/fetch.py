@@ -58,7 +58,7 @@ PartitionKey = tuple[int, int]
 
 @dataclass(slots=True, eq=False)
 class _PartitionCursor:
-    """The read position and state of one partition in a stream."""
+    """The state of one partition in a Fetch stream: its next offset, and any pending read or timer."""
 
     key: PartitionKey
     partition: LocalPartition
@@ -81,7 +81,7 @@ class _PartitionCursor:
 
 
 class FetchService:
-    """Serves Fetch streams."""
+    """Serves LogService's Fetch stream, which pushes committed batches to a consumer."""
 
     def __init__(self, data: DataPlane, appended_bytes: Callable[[], int]) -> None:
         self.data = data
@@ -241,10 +241,11 @@ class _FetchSession:
             # Failures that came up meanwhile set the event again.
 
     def _next_cursor(self) -> _PartitionCursor | None:
-        """Return the next cursor to serve, or None.
+        """Return the next partition that may have data to send, or None.
 
-        Cursors that wait for a disk read are queued for as long as a read may start. One of them
-        may start none, because its frames are now in memory or its leader has moved.
+        While a disk read slot is free, each call also queues one partition that was waiting for a slot.
+        That partition may not use the slot, because its data is now in memory or its leader has moved.
+        The next call then queues another one.
         """
         if self._waiting_to_read and len(self._read_tasks) < DISK_READS_PER_STREAM_MAX:
             waiting = next(iter(self._waiting_to_read))
@@ -305,9 +306,10 @@ class _FetchSession:
             await self._pace.count_and_pause(len(message))
 
     def _has_more(self, cursor: _PartitionCursor) -> bool:
-        """Return whether the partition has data to send now. Raise if it must leave the stream.
+        """Return whether a partition has data to send now. Raise if this node can no longer serve it.
 
-        After False, the cursor will be woken later or has been redirected.
+        After False, the partition is queued again when it changes, unless the client was redirected to
+        another replica.
         """
         partition = cursor.partition
         offset = cursor.offset
@@ -332,7 +334,10 @@ class _FetchSession:
     def _read_in_background(
         self, cursor: _PartitionCursor, limit: int, stored: bytes | None = None
     ) -> None:
-        """Start a task that reads frames, unless given, converts them, and requeues the cursor."""
+        """Start a task that reads batches from disk and converts them to the native format.
+
+        If `stored` is given, only those batches are converted. The partition is then queued for sending.
+        """
         if len(self._read_tasks) >= DISK_READS_PER_STREAM_MAX:
             self._waiting_to_read[cursor] = None
             return
@@ -376,7 +381,7 @@ class _FetchSession:
     def _drop_with_error(
         self, cursor: _PartitionCursor, error: StreamlogError | ReplicationError
     ) -> None:
-        """Drop the cursor and send the error to the client."""
+        """Remove a partition from the stream, and send the client the error for it."""
         self._drop_cursor(cursor)
         if cursor.follower and isinstance(error, ReplicationError):
             error = self._partitions.cannot_serve_error(cursor.partition)
@@ -407,7 +412,10 @@ class _FetchSession:
         self._queue_final_response(key, epoch).error.CopyFrom(to_proto(error))
 
     def _queue_final_response(self, key: PartitionKey, epoch: int) -> log_service_pb2.FetchResponse:
-        """Queue and return a partition's last response. The caller fills in the reason."""
+        """Queue the last response for a partition that leaves the stream, and return that response.
+
+        The caller must add the error or the redirect to it.
+        """
         last = log_service_pb2.FetchResponse(topic_id=key[0], partition=key[1], session_epoch=epoch)
         self._final_responses.append(last)
         self._work_available.set()

@@ -59,7 +59,7 @@ class _UnansweredBatch:
 
 
 class ProduceService:
-    """Serves Produce streams."""
+    """Serves LogService's Produce stream, on which a client sends batches and receives their offsets."""
 
     def __init__(
         self, settings: LiveSettings, data: DataPlane, clock: Clock, writes: TransactionalWrites
@@ -146,7 +146,10 @@ class _ProduceStream:
     async def _find_schema_error(
         self, entry: log_service_pb2.ProduceEntry, allowed_flags: int
     ) -> StreamlogError | None:
-        """Validate a batch against its schemas, if the caller may write it and it is well formed."""
+        """Validate a batch's records against the topic's schemas, and return the error or None.
+
+        The caller's permission and the batch's format are checked first, and may give the error instead.
+        """
         appender = self._data.appender
         try:
             partition = self._partitions.find_leader(entry.topic_id, entry.batch.partition)
@@ -175,7 +178,10 @@ class _ProduceStream:
         allowed_flags: int = 0,
         refusal: StreamlogError | None = None,
     ) -> None:
-        """Append a batch unless it has a `refusal`, and queue its result behind the earlier ones."""
+        """Append a batch, or fail it with the error `refusal` if that is given.
+
+        Either way, its result is sent after those of the partition's earlier batches.
+        """
         key = (entry.topic_id, entry.batch.partition)
         partition: LocalPartition | None = None
         try:

@@ -31,7 +31,10 @@ from streamlog.v1.log_service_pb2 import ProduceEntry
 
 
 class ReceivedBatch(NamedTuple):
-    """A batch that has been read from the stream, and holds its share of the byte budgets."""
+    """A batch that was read from a Produce stream and is not appended yet.
+
+    Its `size_bytes` are already reserved in the stream's and the node's memory budgets.
+    """
 
     entry: ProduceEntry
     size_bytes: int
@@ -43,9 +46,9 @@ class ReceivedBatch(NamedTuple):
 
 
 class TransactionalBatchGate:
-    """Holds back a stream's batches until their transaction is open in their partition.
+    """Delays a Produce stream's batches until their partition has been added to their transaction.
 
-    It then passes each batch to `accept`, with the reason for refusing it or with None.
+    Each batch then goes to the callback `accept`, with an error if it must be rejected, or else None.
     """
 
     def __init__(
@@ -64,7 +67,10 @@ class TransactionalBatchGate:
         self._tasks = TaskOwner(log_task_failure)
 
     def add(self, arrival: ReceivedBatch) -> None:
-        """Pass the batch to `accept`, now or after its partition's earlier batches. This never waits."""
+        """Pass a batch to the `accept` callback now, or queue it if its partition is not ready yet.
+
+        The batches of one partition keep their order.
+        """
         key = arrival.entry.topic_id, arrival.entry.batch.partition
         if (waiting := self._waiting_batches.get(key)) is not None:
             waiting.append(arrival)
@@ -81,13 +87,16 @@ class TransactionalBatchGate:
             self._tasks.start(self._admit_waiting(key), "admission to a transaction")
 
     def abandon(self) -> list[ReceivedBatch]:
-        """Return the batches that are still waiting, and never pass them on."""
+        """Remove and return all queued batches because the stream has ended. None will be appended."""
         abandoned = [arrival for waiting in self._waiting_batches.values() for arrival in waiting]
         self._waiting_batches.clear()
         return abandoned
 
     async def stop(self) -> None:
-        """Cancel the calls to coordinators. Call this right after `abandon`, with no wait in between."""
+        """Cancel the pending calls to transaction coordinators.
+
+        Call this right after `abandon`, without an `await` in between.
+        """
         await self._tasks.stop()
 
     async def _admit_waiting(self, key: PartitionId) -> None:
@@ -121,9 +130,9 @@ class TransactionalBatchGate:
     def _needed_admission(
         self, arrival: ReceivedBatch
     ) -> tuple[LocalPartition, TransactionWriter] | None:
-        """Return the partition and writer that the coordinator must admit first, or None.
+        """Return the partition and the producer if the partition must first be added to the transaction.
 
-        Raises StreamlogError.
+        Return None if the batch can be appended now. Raises StreamlogError if it must be rejected.
         """
         entry = arrival.entry
         batch = arrival.entry.batch

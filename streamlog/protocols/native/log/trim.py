@@ -34,7 +34,10 @@ async def trim_partitions(
     request: log_service_pb2.TrimPartitionsRequest,
     timeout_ms: int,
 ) -> log_service_pb2.TrimPartitionsResponse:
-    """Trim each partition independently. Raises INVALID_REQUEST for none or too many."""
+    """Delete each listed partition's records before an offset. Partitions fail independently.
+
+    Raises INVALID_REQUEST if the request lists no partitions or too many.
+    """
 
     async def one(trim: Trim) -> Trimmed:
         blank = Trimmed(topic_id=trim.topic_id, partition=trim.partition)

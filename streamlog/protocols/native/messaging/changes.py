@@ -25,7 +25,7 @@ def check_kind(field: str, kind: str, *allowed: str) -> None:
 
 
 class MessagingChangeHandler:
-    """The methods of MessagingService that change the catalog or a queue."""
+    """Serves the MessagingService methods that change virtual hosts, exchanges, queues and bindings."""
 
     def __init__(self, core: MessagingCore) -> None:
         self._core = core
@@ -33,21 +33,21 @@ class MessagingChangeHandler:
     async def create_vhost(
         self, call: IncomingCall, request: pb.CreateVirtualHostRequest
     ) -> pb.CreateVirtualHostResponse:
-        """Implement CreateVirtualHost."""
+        """Create a virtual host, and report whether it is new."""
         created = await VirtualHostOperations(self._core, call, request.vhost).create_vhost()
         return pb.CreateVirtualHostResponse(created=created)
 
     async def delete_vhost(
         self, call: IncomingCall, request: pb.DeleteVirtualHostRequest
     ) -> pb.DeleteVirtualHostResponse:
-        """Implement DeleteVirtualHost."""
+        """Delete a virtual host, and report whether it existed."""
         deleted = await VirtualHostOperations(self._core, call, request.vhost).delete_vhost()
         return pb.DeleteVirtualHostResponse(deleted=deleted)
 
     async def declare_exchange(
         self, call: IncomingCall, request: pb.DeclareExchangeRequest
     ) -> pb.DeclareExchangeResponse:
-        """Implement DeclareExchange."""
+        """Create an exchange unless it exists, and report whether it is new."""
         created = await VirtualHostOperations(self._core, call, request.vhost).declare_exchange(
             request.name,
             request.type,
@@ -61,7 +61,7 @@ class MessagingChangeHandler:
     async def delete_exchange(
         self, call: IncomingCall, request: pb.DeleteExchangeRequest
     ) -> pb.DeleteExchangeResponse:
-        """Implement DeleteExchange."""
+        """Delete an exchange, and report whether it existed."""
         definitions = VirtualHostOperations(self._core, call, request.vhost)
         deleted = await definitions.delete_exchange(request.name, if_unused=request.if_unused)
         return pb.DeleteExchangeResponse(deleted=deleted)
@@ -69,7 +69,7 @@ class MessagingChangeHandler:
     async def declare_queue(
         self, call: IncomingCall, request: pb.DeclareMessagingQueueRequest
     ) -> pb.DeclareMessagingQueueResponse:
-        """Implement DeclareMessagingQueue."""
+        """Create a queue unless it exists, and report whether it is new."""
         name = request.name
         definitions = VirtualHostOperations(self._core, call, request.vhost)
         if not name or name.startswith(names.RESERVED_PREFIXES):
@@ -89,7 +89,7 @@ class MessagingChangeHandler:
     async def purge_queue(
         self, call: IncomingCall, request: pb.PurgeMessagingQueueRequest
     ) -> pb.PurgeMessagingQueueResponse:
-        """Implement PurgeMessagingQueue."""
+        """Remove a queue's waiting messages, and report how many were removed."""
         messages = await VirtualHostOperations(self._core, call, request.vhost).purge_queue(
             request.name
         )
@@ -98,7 +98,7 @@ class MessagingChangeHandler:
     async def delete_queue(
         self, call: IncomingCall, request: pb.DeleteMessagingQueueRequest
     ) -> pb.DeleteMessagingQueueResponse:
-        """Implement DeleteMessagingQueue."""
+        """Delete a queue, and report how many messages it had."""
         messages = await VirtualHostOperations(self._core, call, request.vhost).delete_queue(
             request.name, if_unused=request.if_unused, if_empty=request.if_empty
         )
@@ -107,7 +107,7 @@ class MessagingChangeHandler:
     async def bind(
         self, call: IncomingCall, request: pb.DeclareBindingRequest
     ) -> pb.DeclareBindingResponse:
-        """Implement DeclareBinding."""
+        """Create a binding unless it exists, and report whether it is new."""
         definitions = VirtualHostOperations(self._core, call, request.binding.vhost)
         return pb.DeclareBindingResponse(
             created=await definitions.bind(*_binding_arguments(request.binding))
@@ -116,7 +116,7 @@ class MessagingChangeHandler:
     async def unbind(
         self, call: IncomingCall, request: pb.DeleteBindingRequest
     ) -> pb.DeleteBindingResponse:
-        """Implement DeleteBinding."""
+        """Delete a binding, and report whether it existed."""
         definitions = VirtualHostOperations(self._core, call, request.binding.vhost)
         return pb.DeleteBindingResponse(
             deleted=await definitions.unbind(*_binding_arguments(request.binding))

@@ -47,7 +47,7 @@ _ForwardingQueueSummary = tuple[CatalogQueue, pb.ExchangeSummary | pb.BindingSum
 
 
 class MessagingListHandler:
-    """The methods of MessagingService that read the catalog."""
+    """Serves the MessagingService methods that list virtual hosts, exchanges, queues and bindings."""
 
     def __init__(self, core: MessagingCore, nodes: ClusterInspector) -> None:
         self._core = core
@@ -69,7 +69,7 @@ class MessagingListHandler:
         return mirror.topology
 
     async def describe(self, _: pb.DescribeMessagingRequest) -> pb.DescribeMessagingResponse:
-        """Implement DescribeMessaging."""
+        """Report the cluster's numbers of messaging definitions and stored queues, and their limits."""
         topology = await self._current_topology()
         return pb.DescribeMessagingResponse(
             entries=sum(
@@ -84,7 +84,7 @@ class MessagingListHandler:
         )
 
     async def list_vhosts(self, request: pb.ListVirtualHostsRequest) -> pb.ListVirtualHostsResponse:
-        """Implement ListVirtualHosts."""
+        """Return one page of virtual hosts, with their numbers of exchanges, queues and bindings."""
         topology = await self._current_topology()
         counts = Counter[tuple[object, type]]()
         async for each in iterate_with_pauses(topology.entries.values()):
@@ -108,7 +108,7 @@ class MessagingListHandler:
     async def list_exchanges(
         self, call: IncomingCall, request: pb.ListExchangesRequest
     ) -> pb.ListExchangesResponse:
-        """Implement ListExchanges."""
+        """Return one page of the exchanges that the caller may see, with any problems that they have."""
         topology = await self._current_topology(request.vhost)
         may_describe = describe_permission_check(self._view, owner_of(call))
         forwarding: list[tuple[CatalogQueue, pb.ExchangeSummary]] = []
@@ -157,7 +157,7 @@ class MessagingListHandler:
     async def list_queues(
         self, call: IncomingCall, request: pb.ListMessagingQueuesRequest
     ) -> pb.ListMessagingQueuesResponse:
-        """Implement ListMessagingQueues."""
+        """Return one page of the queues that the caller may see, with their message counts."""
         topology = await self._current_topology(request.vhost)
         may_describe = describe_permission_check(self._view, owner_of(call))
         listed: list[CatalogQueue] = []
@@ -189,7 +189,7 @@ class MessagingListHandler:
     async def list_bindings(
         self, call: IncomingCall, request: pb.ListBindingsRequest
     ) -> pb.ListBindingsResponse:
-        """Implement ListBindings."""
+        """Return one page of the bindings whose source and destination the caller may see."""
         vhost = request.vhost
         kind = request.kind
         name = request.name
@@ -232,7 +232,10 @@ class MessagingListHandler:
     async def _add_delayed_counts(
         self, exchanges: Sequence[tuple[CatalogQueue, pb.ExchangeSummary]]
     ) -> None:
-        """Fill in each exchange's number of delayed messages, as far as the counts arrive in time."""
+        """Add each exchange's number of delayed messages to its summary.
+
+        Counts that fail, or that take longer than ANSWER_TIMEOUT_MS in all, are left out.
+        """
         remaining = iter(exchanges)
 
         async def count() -> None:
@@ -263,7 +266,10 @@ async def _matching_rows(
 
 
 def _user_delay_queues(topology: Topology, vhost: str) -> list[CatalogQueue]:
-    """Return the queues of STOMP's and JMS's delayed messages, which appear on `amq.topic`."""
+    """Return the internal queues that hold a virtual host's delayed STOMP and JMS messages.
+
+    Listings show their counts and problems under the exchange `amq.topic`.
+    """
     found = map(
         topology.entries.get, topology.dependent_keys(EXCHANGE, vhost, names.TOPIC_EXCHANGE)
     )
@@ -277,7 +283,10 @@ def _is_hub_binding(entry: CatalogEntry) -> bool:
 
 
 def _binding_fields(entry: CatalogBinding | CatalogQueue) -> SortKey:
-    """Return the fields of a BindingDefinition."""
+    """Return a binding as a tuple in the field order of `pb.BindingDefinition`.
+
+    An internal queue that forwards a topic's records is presented as a binding from that topic.
+    """
     if isinstance(entry, CatalogQueue):
         return entry.vhost, entry.source_topic, TOPIC, entry.forward_to, EXCHANGE, "", "{}"
     ends = entry.source, EXCHANGE, entry.destination, entry.kind

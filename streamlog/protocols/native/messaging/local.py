@@ -32,7 +32,7 @@ BEHIND_MEMORY_PERCENT: Final = 50
 
 
 def connection_id(node_id: int, session_id: int) -> str:
-    """Return the id by which operators know a connection."""
+    """Format the id under which a connection is listed to operators, such as "2-5f0c19a7d3e8b641"."""
     return f"{node_id}-{session_id:016x}"
 
 
@@ -45,7 +45,7 @@ def parse_connection_id(text: str) -> tuple[int, int]:
 
 
 def node_sort_key(node_id: int) -> str:
-    """Return the first part of the sort keys of a node's connections and consumers."""
+    """Return the node id, zero-padded so that listings of connections and consumers sort by node."""
     return f"{node_id:010}"
 
 
@@ -54,7 +54,7 @@ def describe_permission_check(
 ) -> Callable[[str, str, str], bool]:
     """Return a function that says whether the caller may describe an exchange, a queue or a topic.
 
-    The function caches its results, so use it for one call only.
+    The function caches its results, so create a new one for each request.
     """
 
     @cache
@@ -66,7 +66,10 @@ def describe_permission_check(
 
 
 class LocalInspector:
-    """Answers InspectionService for this node."""
+    """Reports this node's messaging connections, consumers and queues, and closes connections on request.
+
+    Other nodes call it through InspectionService.
+    """
 
     def __init__(self, messaging: MessagingRuntime) -> None:
         self._core = messaging.core
@@ -212,7 +215,11 @@ class LocalInspector:
 
 
 def _public_queue_name(consumer: ChannelConsumer) -> str:
-    """Return a consumer's queue name, without a direct reply address, which would allow replies."""
+    """Return the name of a consumer's queue for a listing.
+
+    A direct reply-to queue is shown without its unique suffix, because anyone who knew the full name
+    could send replies to it.
+    """
     name = consumer.link.queue.name
     return names.DIRECT_REPLY_TO if name.startswith(names.DIRECT_REPLY_TO) else name
 

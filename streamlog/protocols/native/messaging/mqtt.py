@@ -39,7 +39,10 @@ PAYLOAD_BYTES_MAX: Final = 1 << 20
 
 
 class MqttService:
-    """Lists and deletes MQTT sessions and retained messages, by calling the hubs that hold them."""
+    """Lets operators list and delete MQTT sessions and retained messages.
+
+    It forwards each request to the hubs, the components that keep this state on some of the nodes.
+    """
 
     def __init__(self, core: MessagingCore, calls: PartitionLeaderCalls) -> None:
         self._core = core
@@ -55,7 +58,7 @@ class MqttService:
         )
 
     def service(self, handlers: HandlerFactory) -> Service:
-        """Return the service for the listeners."""
+        """Return the gRPC `Service` that maps each MqttService method to its handler."""
         described = pb.DESCRIPTOR.services_by_name["MqttService"]
         methods = {
             name: handlers.unary_with_call(
@@ -192,7 +195,7 @@ def _validate_request(call: IncomingCall, request: Message) -> None:
 async def _take_page(
     request: PageRequest, found: AsyncIterator[tuple[SortKey, MessageT]]
 ) -> tuple[list[MessageT], str]:
-    """Return the first entries, and the token with which the list continues."""
+    """Take one page of items from `found`. Return it with the next page's token, or "" at the end."""
     size = effective_page_size(request.page_size, PAGE_SIZE_MAX)
     room = PAGE_BYTES_MAX
     page = list[MessageT]()

@@ -59,7 +59,7 @@ class ClusterInspector:
         self._channels = PeerChannels(network, SERVICE)
 
     async def close(self) -> None:
-        """Close the channels to the other nodes."""
+        """Close the gRPC channels to the other nodes."""
         await self._channels.close()
 
     async def _inspect_node(self, node_id: int, request: InspectRequest) -> InspectResponse | None:
@@ -78,7 +78,10 @@ class ClusterInspector:
     # Queues.
 
     async def queue_states(self, queues: Sequence[CatalogQueue]) -> list[pb.MessagingQueueSummary]:
-        """Return the node, the counts and the host's problems of each queue."""
+        """Ask each queue's node for the queue's message counts, consumer count and problems.
+
+        Return one summary per queue, in order. An unreachable node is reported as a problem.
+        """
         states: list[pb.MessagingQueueSummary] = []
         by_node: dict[int, dict[str, pb.MessagingQueueSummary]] = {}
         async for queue in iterate_with_pauses(queues):
@@ -111,7 +114,7 @@ class ClusterInspector:
     async def list_connections(
         self, request: pb.ListConnectionsRequest
     ) -> pb.ListConnectionsResponse:
-        """Implement ListConnections."""
+        """Return one page of the cluster's messaging connections. Each page comes from one node."""
         if not (nodes := self._remaining_nodes(request)):
             return pb.ListConnectionsResponse()
         answer = await self._inspect_node(nodes[0], InspectRequest(connections=request))
@@ -121,7 +124,7 @@ class ClusterInspector:
     async def list_consumers(
         self, call: IncomingCall, request: pb.ListConsumersRequest
     ) -> pb.ListConsumersResponse:
-        """Implement ListConsumers."""
+        """Return one page of the queue consumers that the caller may see, all from one node."""
         if not (nodes := self._remaining_nodes(request)):
             return pb.ListConsumersResponse()
         answer = await self._inspect_node(
@@ -131,7 +134,7 @@ class ClusterInspector:
         return _with_next_node_token(answer.consumers if answer else missing, nodes)
 
     def _remaining_nodes(self, request: PageRequest) -> list[int]:
-        """Return the node of the requested page, and the nodes after it."""
+        """Return the ids of the nodes that a paged listing has yet to cover, starting at its token."""
         effective_page_size(request.page_size, PAGE_SIZE_MAX)
         first = parse_page_token(request.page_token)[:1]
         if self._view.topic(MESSAGING_TOPIC) is None:  # Some nodes may be too old to be asked.
@@ -143,7 +146,7 @@ class ClusterInspector:
     async def close_connection(
         self, request: pb.CloseConnectionRequest
     ) -> pb.CloseConnectionResponse:
-        """Implement CloseConnection."""
+        """Close a client's connection at an operator's request, on whichever node has it."""
         node_id, _ = parse_connection_id(request.connection_id)
         if (length := len(request.reason)) > REASON_CHARACTERS_MAX:
             why = f"the reason has {length:,} characters, and the limit is {REASON_CHARACTERS_MAX}"
@@ -157,7 +160,7 @@ class ClusterInspector:
 
 
 def _with_next_node_token(page: PageT, nodes: Sequence[int]) -> PageT:
-    """Give the last page of one node a token that continues the list at the next node."""
+    """If this is a node's last page and more nodes follow, point its page token at the next node."""
     if not page.next_page_token and len(nodes) > 1:
         page.next_page_token = to_page_token((node_sort_key(nodes[1]),))
     return page

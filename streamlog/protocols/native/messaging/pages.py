@@ -29,16 +29,16 @@ MessageT = TypeVar("MessageT", bound=Message)
 
 
 class PageRequest(Protocol):
-    """A request for one page."""
+    """Any list request that has a `page_size` and a `page_token`."""
 
     page_size: int
     page_token: str
 
 
 async def iterate_with_pauses(items: Iterable[T]) -> AsyncIterator[T]:
-    """Iterate over the items, and yield to the event loop after every STEP of them.
+    """Iterate over the items, and yield to the event loop after every ROWS_PER_TURN of them.
 
-    This uses a copy, because the items may change during a pause.
+    This iterates over a copy, because other tasks may change the collection meanwhile.
     """
     for number, each in enumerate(list(items), 1):
         if not number % ROWS_PER_TURN:
@@ -64,7 +64,10 @@ def parse_page_token(token: str) -> SortKey:
 async def build_page(
     request: PageRequest, rows: list[tuple[SortKey, T]], describe: Callable[[T], MessageT | None]
 ) -> tuple[list[MessageT], str]:
-    """Return a page and the next token. `describe` returns None for a row that must stay hidden."""
+    """Return the requested page of `rows`, in key order, and the token of the next page.
+
+    `describe` converts a row to its protobuf message, or returns None to hide it from the caller.
+    """
     size = effective_page_size(request.page_size, PAGE_SIZE_MAX)
     after = parse_page_token(request.page_token)
     rest: list[tuple[SortKey, T]] = []

@@ -25,7 +25,10 @@ from streamlog.model.messaging.names import RESERVED_PREFIXES
 
 
 def exchange_problems(topology: Topology, exchange: CatalogExchange) -> dict[str, str]:
-    """Return the problems with an exchange's alternate exchange."""
+    """Report whether an exchange's alternate exchange is missing or has no bindings.
+
+    The result maps each kind of problem to an explanation for operators.
+    """
     alternate = exchange_options(exchange.type, exchange.arguments)[1]
     return (
         {}
@@ -35,7 +38,10 @@ def exchange_problems(topology: Topology, exchange: CatalogExchange) -> dict[str
 
 
 def queue_problems(view: ClusterView, topology: Topology, queue: CatalogQueue) -> dict[str, str]:
-    """Return the problems with a queue's dead-letter exchange."""
+    """Report why a queue's dead letters would not arrive, such as a missing dead-letter exchange.
+
+    The result maps each kind of problem to an explanation for operators.
+    """
     options = queue_options(queue.arguments)
     if (exchange := options.dead_letter_exchange) is None:
         return {}
@@ -47,7 +53,10 @@ def queue_problems(view: ClusterView, topology: Topology, queue: CatalogQueue) -
 
 
 def binding_problems(view: ClusterView, entry: CatalogBinding | CatalogQueue) -> dict[str, str]:
-    """Return the problems of a binding, or of the queue that implements a binding from a topic."""
+    """Report why a binding would not work, such as a missing topic or a missing permission.
+
+    A binding from a topic to an exchange is given as the internal queue that forwards its records.
+    """
     if isinstance(entry, CatalogQueue):
         found = _owner_permission_problems(
             view, entry, "take from", TOPIC, topic := entry.source_topic
@@ -70,7 +79,10 @@ def binding_problems(view: ClusterView, entry: CatalogBinding | CatalogQueue) ->
 
 
 def merge_repeated(found: MutableMapping[str, str]) -> None:
-    """Merge the problem `not_forwarded` into its cause `owner_denied`, and keep its message count."""
+    """Combine two reports of one problem: messages that wait because their owner lacks a permission.
+
+    If `found` has both "not_forwarded" and "owner_denied", only the latter stays, with the message count.
+    """
     waiting, _, _ = found.get("not_forwarded", "").partition(": ")
     if waiting and "owner_denied" in found:
         found["owner_denied"] = f"{waiting}: {found['owner_denied']}"

@@ -17,7 +17,7 @@ from streamlog.v1 import messaging_service_pb2 as pb
 
 
 class MessagingService:
-    """The management API of the messaging core on one node."""
+    """The gRPC API with which operators manage virtual hosts, exchanges, queues and connections."""
 
     def __init__(
         self,
@@ -34,7 +34,7 @@ class MessagingService:
         self._mqtt = MqttService(messaging.core, calls)
 
     def services(self, handlers: HandlerFactory) -> list[Service]:
-        """Return the services for the listeners."""
+        """Return MessagingService, MqttService and the nodes' internal InspectionService."""
         nodes = self._cluster_inspector
         unary = handlers.unary
         with_call = handlers.unary_with_call
@@ -69,5 +69,5 @@ class MessagingService:
         ]
 
     async def stop(self) -> None:
-        """End the calls to other nodes."""
+        """Close the gRPC channels with which this node inspects the other nodes."""
         await self._cluster_inspector.close()

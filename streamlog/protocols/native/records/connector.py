@@ -30,7 +30,10 @@ AnswerT = TypeVar("AnswerT")
 
 
 class NodeConnector:
-    """Implements `streamlog.client.transport.Connector` for the node's internal client."""
+    """Opens connections for the client library that a node runs internally for Publish and Subscribe.
+
+    It implements `streamlog.client.transport.Connector`. Calls to this node stay in the process.
+    """
 
     def __init__(
         self,
@@ -44,7 +47,7 @@ class NodeConnector:
         self._methods = _LocalHandlers(services)
 
     def connect(self, address: str) -> TransportChannel:
-        """Return a channel to host:port, without sending anything yet."""
+        """Return a channel to the address `host:port`. Nothing is sent until the first call."""
         if self._is_local(address):
             return _LocalChannel(self._methods)
         return RemoteChannel(self._network.connect(address))
@@ -79,7 +82,10 @@ class _RemoteStream:
 
 
 class RemoteChannel:
-    """Adapts a channel of the node's network to `streamlog.client.transport.TransportChannel`."""
+    """A channel from the node's internal client to another node.
+
+    It wraps a `NetworkChannel` as the client library's `TransportChannel`, and translates its errors.
+    """
 
     def __init__(self, channel: ports.NetworkChannel) -> None:
         self._channel = channel
@@ -98,7 +104,7 @@ class RemoteChannel:
 
 
 class _LocalHandlers:
-    """The local handlers, indexed by "/package.Service/Method"."""
+    """This node's gRPC handlers by method path ("/package.Service/Method"), for in-process calls."""
 
     def __init__(self, services: Sequence[Service]) -> None:
         self.unary: Mapping[str, ports.UnaryHandler] = {
@@ -114,7 +120,7 @@ class _LocalHandlers:
 
 
 def _local_call(method: str) -> IncomingCall:
-    """Return a call whose principal is the node itself."""
+    """Return the `IncomingCall` for an in-process call. It has the node's own identity."""
     return IncomingCall(method, Principal(PrincipalKind.NODE), "local", "this node")
 
 

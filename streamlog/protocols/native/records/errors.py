@@ -10,9 +10,9 @@ from streamlog.v1 import error_pb2
 
 
 def to_proto(error: ClientError) -> error_pb2.Error:
-    """Convert an error for one record's result.
+    """Convert an error of the node's internal producer to the protobuf error in a record's result.
 
-    A producer whose task has died never recovers, so such a defect stops the node.
+    An error that indicates a bug also stops the node, because the producer would never recover from it.
     """
     if isinstance(error, ClientDefect):
         report_defect(error, "producer of RecordService")
@@ -28,12 +28,12 @@ def to_proto(error: ClientError) -> error_pb2.Error:
 
 
 def from_value_error(error: ValueError) -> error_pb2.Error:
-    """Convert the ValueError that the client library raises for an argument out of range."""
+    """Convert a ValueError from the client library, about a bad argument, to an INVALID_REQUEST error."""
     return error_mapping.to_proto(StreamlogError(Reason.INVALID_REQUEST, str(error)))
 
 
 def to_streamlog_error(error: ClientError) -> StreamlogError:
-    """Convert an error for a call that fails as a whole."""
+    """Convert an error of the node's internal client to a StreamlogError that fails the whole call."""
     reason = Reason.__members__.get(error.reason, Reason.METADATA_UNAVAILABLE)
     return StreamlogError(
         reason, error.message, dict(error.metadata), retry_after_ms=error.retry_after_ms

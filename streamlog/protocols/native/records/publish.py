@@ -51,7 +51,7 @@ ENCODING_OVERHEAD_BYTES: Final = 16
 
 
 class PublishService:
-    """Serves Publish and PublishStream."""
+    """Serves Publish and PublishStream, which accept individual records instead of batches."""
 
     def __init__(
         self,
@@ -87,17 +87,17 @@ class PublishService:
         return PublishResponse(results=await asyncio.gather(*futures))
 
     async def serve(self, stream: ServerStream) -> None:
-        """Serve one stream until the client has finished sending and every record is answered."""
+        """Serve a PublishStream until the client has finished sending and every record has its result."""
         publishing = _PublishStream(self, stream)
         await publishing.results.serve(publishing.read_requests())
 
     async def find_schema_violations(
         self, call: IncomingCall, request: PublishRequest
     ) -> dict[int, PublishResult]:
-        """Return the results of the records that fail their topic's schema validation, by index.
+        """Validate records against their topics' schemas, and return an error result by record index.
 
-        The leader validates them again, because this node may not know the topic's settings yet. But
-        the leader refuses a whole batch, which may include the records of other callers.
+        The partition's leader validates them again, because this node may not know a topic's settings
+        yet. But the leader rejects a whole batch, which may include valid records of other callers.
         """
         names = dict.fromkeys(map(attrgetter("topic"), request.records))
         topics = [self._view.topic(name or request.topic) for name in names]
@@ -123,9 +123,9 @@ class PublishService:
     async def send_record(
         self, call: IncomingCall, record: PublishRecord, topic: str, on_result: OnResult
     ) -> None:
-        """Hand a record to the producer, waiting while the caller's share of its buffer is full.
+        """Pass a record to the node's internal producer, waiting if the user's buffer share is full.
 
-        `on_result` is called once, maybe before this returns.
+        `on_result` is called exactly once, possibly before this returns.
         """
         if not (user := call.principal.user):
             return await self._send_to_producer(call, record, topic, on_result)
@@ -148,7 +148,10 @@ class PublishService:
     async def _send_to_producer(
         self, call: IncomingCall, record: PublishRecord, topic: str, on_result: OnResult
     ) -> None:
-        """Check the caller's permission, because the producer writes as the node, and send."""
+        """Check the caller's permission to write the topic, and pass the record to the internal producer.
+
+        The check must happen here, because that producer writes with the node's own identity.
+        """
         answer = partial(_report_delivery, record.id, on_result)
         topic = record.topic or topic
         while True:
@@ -182,9 +185,9 @@ class PublishService:
                 )
 
     def _check_key_is_optional(self, name: str) -> None:
-        """Refuse a record without a key for a compacted topic.
+        """Raise an error if the topic is compacted, and therefore needs a key in every record.
 
-        The leader would refuse its whole batch, which may include the records of other callers.
+        The leader would otherwise reject the whole batch, which may include records of other callers.
         """
         if (topic := self._view.topic(name)) is not None and topic.config.is_compacted:
             raise missing_key_error(name)

@@ -19,14 +19,14 @@ from streamlog.model.record_set import RECORD_TAG, MalformedPayload, new_decompr
 
 
 class RecordRun(NamedTuple):
-    """The size and number of some consecutive whole records."""
+    """A group of consecutive records within a batch: their decompressed size and their count."""
 
     size_bytes: int
     records: int
 
 
 class RecordRunReader:
-    """Decompresses one batch's payload piece by piece, in runs of whole records.
+    """Decompresses a large batch incrementally, and returns it in size-limited groups of whole records.
 
     Invariant: `_buffer` holds the bytes that are decompressed but not yet read, and begins at a
     record boundary.
@@ -35,7 +35,8 @@ class RecordRunReader:
     def __init__(self, payload: bytes, codec: int, content_bytes: int, run_bytes: int) -> None:
         """Begin reading a payload whose decompressed size is `content_bytes`.
 
-        `run_bytes` must be at least 16. A run exceeds it only if it is a single larger record.
+        `run_bytes` is the size limit for a group of records, and must be at least 16. Only a group that
+        consists of one larger record exceeds it.
         """
         # A shared decompressor would be used by other tasks between two reads.
         self._source: IO[bytes] | zstandard.ZstdDecompressionReader = (
@@ -48,7 +49,10 @@ class RecordRunReader:
         """The number of records that have been read."""
 
     def peek_run(self, records_max: int) -> RecordRun | None:
-        """Return the next run without consuming it, or None at the end. Raises MalformedPayload."""
+        """Return the size and count of the next group of records, without consuming it.
+
+        Return None at the end of the batch. Raises MalformedPayload.
+        """
         self._buffer += self._decompress(self._run_bytes - len(self._buffer))
         ahead = self._buffer
         size = 0
@@ -66,7 +70,10 @@ class RecordRunReader:
         return RecordRun(size, records) if records else None
 
     async def read_run(self, run: RecordRun) -> AsyncIterator[bytes]:
-        """Yield the bytes of the run that `peek_run` returned, letting other tasks run between parts."""
+        """Yield the bytes of the records that `peek_run` described, in pieces.
+
+        Other tasks get to run between the pieces.
+        """
         part = self._buffer[: run.size_bytes]
         self._buffer = self._buffer[run.size_bytes :]
         self.records_read += run.records

@@ -7,10 +7,10 @@ the requested offset or exceeds one message (`record_runs`). A sparse batch is t
 decoded once on the node's worker, to learn its records' offsets.
 
 Invariants:
-- A message has at most RECORDS_BYTES of records, or a single record that is larger.
+- A message has at most MESSAGE_RECORDS_BYTES_MAX of records, or a single record that is larger.
 - No message exceeds its subscriber's limit. A record that is too large ends the subscription, with
   an error that identifies it, so the subscriber can resume after it.
-- Messages larger than RECORDS_BYTES share one budget across all subscribers of the node.
+- Messages larger than MESSAGE_RECORDS_BYTES_MAX share one budget across all subscribers of the node.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ BUDGET_WAIT_S_MAX: Final = 30.0
 
 
 class SubscribeResponseSender:
-    """Builds and sends the messages of one subscriber."""
+    """Converts stored batches to SubscribeResponse messages, and sends them to one subscriber."""
 
     def __init__(
         self,
@@ -60,7 +60,10 @@ class SubscribeResponseSender:
         large_budget: ByteBudget,
         message_bytes_max: int,
     ) -> None:
-        """Create the sender. `large_budget` is the node's budget for messages above RECORDS_BYTES."""
+        """Create the sender.
+
+        `large_budget` is the node's memory budget for messages larger than MESSAGE_RECORDS_BYTES_MAX.
+        """
         self._stream = stream
         self._decompressor = decompressor
         self._worker = worker
@@ -88,7 +91,10 @@ class SubscribeResponseSender:
             await self._stream.send(records + _encode_trailing_fields(stored, stored.end_offset))
 
     async def _send_split(self, stored: StoredBatch) -> None:
-        """Send a batch as several messages, or without its records before the requested offset."""
+        """Send a batch that is too large for one message, or begins before the requested offset.
+
+        The records are sent in as many messages as needed, and those before that offset are skipped.
+        """
         batch = stored.batch
         payload = checked_payload(batch, stored.topic)
         runs = RecordRunReader(
@@ -162,7 +168,10 @@ class SubscribeResponseSender:
 
 
 def _sparse_deltas(batch: RecordBatch, payload: bytes) -> Sequence[int]:
-    """Return the records' offset deltas in little memory, because a slow subscriber holds them."""
+    """Return each record's offset delta, for a batch whose offsets have gaps.
+
+    The result is a compact array, because it stays in memory for as long as a slow subscriber reads.
+    """
     decoded = decode_payload(payload, codec_of(batch), batch.uncompressed_bytes, new_decompressor())
     return array("I", offset_deltas(batch, decoded.records))
 

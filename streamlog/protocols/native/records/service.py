@@ -36,7 +36,10 @@ _LOG = logging.getLogger(__name__)
 
 
 class RecordService:
-    """Serves Publish and Subscribe on one node, and owns the node's internal client."""
+    """The gRPC service for publishing and subscribing to individual records, without batches.
+
+    It runs a producer and consumers of the regular client library inside the node.
+    """
 
     def __init__(
         self,
@@ -94,19 +97,22 @@ class RecordService:
         self.large_budget.set_limit(now.subscribe_buffer_bytes)
 
     def start(self) -> None:
-        """Start to follow the cluster's topics.
+        """Start keeping the internal producer's topic metadata up to date.
 
-        The producer starts with the first record: a node that nobody publishes to runs nothing.
+        The producer itself starts with the first record, so it costs nothing until somebody publishes.
         """
         self._tasks.start(self._follow_topics())
 
     async def stop(self) -> None:
-        """Stop. Records that have no result yet fail with an error that says they may be stored."""
+        """Stop the service and its producer.
+
+        Records without a result yet fail with an error that says that they may have been stored.
+        """
         await self._tasks.close()
         await self._producer.close(timeout_ms=0)
 
     def service(self, handlers: HandlerFactory) -> Service:
-        """Return RecordService for the listeners."""
+        """Return the gRPC `Service` that maps each RecordService method to its handler."""
         return Service(
             SERVICE_NAME,
             unary={
@@ -119,7 +125,7 @@ class RecordService:
         )
 
     async def _follow_topics(self) -> None:
-        """Refresh the producer's metadata when the nodes or one of its topics have changed."""
+        """Refresh the internal producer's metadata whenever the nodes or a topic change. Runs forever."""
         view = self._view
         while True:
             mark = view.topic_changes.change_count

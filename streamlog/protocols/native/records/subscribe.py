@@ -36,7 +36,7 @@ MakeConsumer = Callable[[], Consumer]
 
 
 class SubscribeService:
-    """Serves Subscribe."""
+    """Serves the Subscribe stream, which pushes a topic's records to a plain gRPC client."""
 
     def __init__(
         self,
@@ -46,7 +46,11 @@ class SubscribeService:
         large_budget: ByteBudget,
         message_bytes: int,
     ) -> None:
-        """Create the service. `make_consumer` must apply PREFETCH_BYTES and RESPONSE_BYTES."""
+        """Create the service.
+
+        `make_consumer` creates one subscription's consumer. It must set the consumer's buffer sizes to
+        PREFETCH_BYTES and RESPONSE_BYTES.
+        """
         self._make_consumer = make_consumer
         self._view = view
         self._worker = worker
@@ -63,7 +67,7 @@ class SubscribeService:
         return self._subscriptions.used
 
     async def serve(self, stream: ServerStream) -> None:
-        """Handle one subscription to its end."""
+        """Serve one Subscribe call, sending records until the client leaves or its range is read."""
         subscriptions = self._subscriptions
         user = stream.call.principal.user
         if not subscriptions.may_take(user):
@@ -110,7 +114,7 @@ class SubscribeService:
 
 
 class _Subscription:
-    """Reads the records for one Subscribe call with a consumer of the node's internal client."""
+    """Reads the records for one Subscribe call, using a `Consumer` that runs inside the node."""
 
     def __init__(
         self,

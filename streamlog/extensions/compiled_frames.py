@@ -17,16 +17,24 @@ Entry = TypeVar("Entry")
 
 
 class FrameCodec(Protocol):
-    """The functions of the compiled module. Callers pass the classes of the objects to create."""
+    """The functions of the C extension that encodes, splits and checks stored batches.
+
+    A function that returns None cannot handle its input, and the caller then uses the Python code.
+    Callers pass in the classes of the objects that the C code must create.
+    """
 
     def read_header(self, buffer: bytes, position: int, kind: type[Header], /) -> Header | None:
         """Decode the header of the frame at `position`, like `batch.read_header`."""
 
     def build_frame(self, draft: object, base_offset: int, term: int, slot: int, /) -> bytes | None:
-        """Encode a draft like `BatchDraft.frame`. `slot` is stored as `delete_horizon_ms`."""
+        """Encode a batch for storage, like `BatchDraft.frame`.
+
+        `slot` holds the low bits of the batch's Raft position, and goes into the field
+        `delete_horizon_ms`.
+        """
 
     def has_only_data(self, frames: bytes, /) -> bool | None:
-        """Return whether these whole frames include no control frame."""
+        """Return whether all these frames are batches of records, and none is a control entry."""
 
     def split_frames(
         self,
@@ -38,7 +46,7 @@ class FrameCodec(Protocol):
         entry: type[Entry],
         /,
     ) -> tuple[tuple[Entry, ...], tuple[bytes, ...]] | None:
-        """Check and split frames like `BatchEntryCodec.split`. A control frame makes it decline."""
+        """Check and split frames like `BatchEntryCodec.split`. Return None if one is a control entry."""
 
     def checksum(self, buffer: bytes, start: int, end: int, /) -> int | None:
         """Return the CRC32C of a range of the buffer, like `batch.checksum_of`."""

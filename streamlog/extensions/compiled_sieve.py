@@ -29,7 +29,7 @@ A copy has no records.
 
 
 class KeyTable(Protocol):
-    """Maps keys to offsets. Only one thread may use it at a time."""
+    """Maps each record key to its latest offset, for compaction. It is not thread-safe."""
 
     def __len__(self) -> int: ...
 
@@ -48,12 +48,12 @@ CompiledRules = tuple[int, KeyTable | None, int, tuple[tuple[int, bytes, bytes],
 
 
 class SieveCodec(Protocol):
-    """The functions of the compiled module, with which the cleaner filters and rewrites records."""
+    """The functions of the C extension with which the log cleaner filters and rewrites records."""
 
     SLOT_BYTES: int
 
     def uncompressed_bytes(self, frames: bytes, bytes_max: int, /) -> int | None:
-        """Return the uncompressed size of the frames that the other functions would handle."""
+        """Return the uncompressed size of the first frames, up to the one that reaches `bytes_max`."""
 
     def map_keys(
         self,
@@ -66,12 +66,15 @@ class SieveCodec(Protocol):
         end: int,
         /,
     ) -> int | None:
-        """Add keys to the table like `KeyMap.add`. Decline if the first batch may exceed `capacity`."""
+        """Add the frames' keys to the table, like `KeyMap.add`, and return the offset reached.
+
+        Return None if the first batch might make the table exceed `capacity`.
+        """
 
     def count_removed(
         self, frames: bytes, decompress: Decompress, bytes_max: int, rules: CompiledRules, /
     ) -> tuple[int, int] | None:
-        """Return the number of records that do not survive, and the offset after the last frame."""
+        """Return how many records the rules remove, and the offset after the last frame examined."""
 
     def rewrite(
         self,
@@ -83,16 +86,20 @@ class SieveCodec(Protocol):
         merged: tuple[int, int, int, int, bool],
         /,
     ) -> tuple[list[RewritePiece], int, int | None, int, int] | None:
-        """Return what `Rewriter.feed` would do, without changing anything.
+        """Work out how `Rewriter.feed` would filter and merge these frames, without changing anything.
 
-        `bounds` has MERGED_BYTES, SPAN_MAX, and the base and term of the next frame. `merged` has the
-        count, size, schema, first timestamp and append-time flag of the batch that is being built.
-        The result has the pieces, the number of removed records, the offset of the first surviving
-        tombstone, and the end and the term of the last frame.
+        `bounds` has MERGED_BYTES, BATCH_OFFSETS_MAX, and the base offset and term of the next output
+        frame. `merged` has the record count, size, schema id, first timestamp and append-time flag of
+        the batch that is being built. The result has a list of `RewritePiece`, the number of removed
+        records, the offset of the first surviving tombstone, and the end and the term of the last
+        frame.
         """
 
     def KeyTable(self, slots: int, secret: bytes, /) -> KeyTable:  # noqa: N802 - it is a class
-        """Return an empty table. It raises OverflowError rather than fill its last slot."""
+        """Return an empty key table with this many slots.
+
+        The table raises OverflowError when a new key would fill its last free slot.
+        """
 
 
 codec: SieveCodec | None

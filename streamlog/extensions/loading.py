@@ -15,7 +15,10 @@ DISABLE_VARIABLE: Final = "STREAMLOG_NO_EXTENSIONS"
 
 
 def load_extension(name: str, folder: Path) -> tuple[Any, str]:
-    """Return the module, or None and the reason why it is unavailable. `folder` has its sources."""
+    """Import a C extension, and return (module, ""), or (None, the reason why it cannot be used).
+
+    `folder` holds the extension's C sources. A build that was made from other sources is not used.
+    """
     if os.environ.get(DISABLE_VARIABLE, "") not in ("", "0"):
         return None, f"{DISABLE_VARIABLE} is set"
     try:

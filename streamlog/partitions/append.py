@@ -49,7 +49,7 @@ For small batches, that is faster than using a thread.
 
 
 class PendingAppend:
-    """An append that is settled once its result may be sent to the producer."""
+    """Tracks a produced batch until its result is final (settled), and may be sent to the producer."""
 
     __slots__ = ("_callback", "append", "error", "is_settled")
 
@@ -61,14 +61,20 @@ class PendingAppend:
         self._callback: Callable[[], None] | None = None
 
     def call_when_settled(self, callback: Callable[[], None]) -> None:
-        """Call `callback` once the append is settled, which may be now. Only one can be registered."""
+        """Call `callback` once the append's result is final, which may be now.
+
+        Only one callback can be registered.
+        """
         if self.is_settled:
             callback()
         else:
             self._callback = callback
 
     def settle(self, failure: BaseException | None) -> None:
-        """Record the end of the wait for the commit. A failure overrides a refusal."""
+        """Mark the append's result as final, and run the callback.
+
+        If waiting for the commit ended in `failure`, that error replaces any earlier one.
+        """
         self.error = failure or self.error
         self.is_settled = True
         callback = self._callback
@@ -82,7 +88,7 @@ _UnsettledAppend = tuple[PendingAppend, BatchDraft, float]
 
 
 def writable_config(topic: Topic) -> TopicConfig:
-    """Return the settings of a topic that takes records. Raises StreamlogError for any other."""
+    """Return a topic's settings, or raise StreamlogError if it is internal or is being restored."""
     check_not_internal(topic.name)
     if topic.config.restore_in_progress:
         raise StreamlogError(
@@ -118,9 +124,9 @@ class Appender:
         """The appends that wait for each future, so that a proposal needs only one callback."""
 
     def config_of(self, topic_id: int) -> TopicConfig:
-        """Return the settings of a topic that takes records.
+        """Return the settings of the topic to which a client wants to append.
 
-        Raises StreamlogError if the topic does not exist or is internal.
+        Raises StreamlogError if the topic does not exist, is internal or is being restored.
         """
         return writable_config(self._topic(topic_id))
 
@@ -131,15 +137,15 @@ class Appender:
         return topic
 
     def validates_schemas(self, topic_id: int) -> bool:
-        """Return whether a topic exists, and its batches must pass `check_schemas`."""
+        """Return whether the topic exists and requires its batches to pass `check_schemas`."""
         topic = self._view.topic_by_id(topic_id)
         return topic is not None and topic.config.validates_schemas
 
     async def check_schemas(self, partition: LocalPartition, draft: BatchDraft) -> None:
-        """Raise StreamlogError unless a well-formed batch passes its topic's schema validation.
+        """Raise StreamlogError unless the batch's records match their topic's schemas.
 
-        The retry of a stored batch always passes, because a refusal would tell its producer that it
-        was not stored.
+        A retry of an already stored batch always passes, because an error would wrongly tell the
+        producer that the batch was not stored.
         """
         topic = self._topic(draft.topic_id)
         if topic.config.validates_schemas and not partition.has_stored(draft):
@@ -308,7 +314,7 @@ def _encode_records(
     epoch: int,
     sequence: int | None,
 ) -> BatchDraft:
-    """Encode records in the form that their topic stores, so that recoding has nothing to refuse."""
+    """Encode records as one batch, compressed as their topic requires, so that it needs no recoding."""
     records = record_set.records
     times_ms = [record.timestamp_delta_ms for record in records]
     for number, record in enumerate(records):

@@ -43,7 +43,10 @@ _LOG = logging.getLogger(__name__)
 
 @dataclass(slots=True)
 class CleaningBacklog:
-    """The state of a replica that has unfinished work. Times are monotonic milliseconds."""
+    """The log cleaner's notes on a replica with unfinished cleaning, such as its last failure.
+
+    Times are monotonic milliseconds.
+    """
 
     due_since_ms: float | None = None
     """When the oldest order arrived that the replica may not have carried out yet, or None."""
@@ -86,7 +89,7 @@ class Cleaner:
         """The number of records that passes have removed from this node's replicas."""
 
     async def run(self) -> None:
-        """Clean until cancelled."""
+        """Clean each replica that has a cleaning order to carry out, in a loop, until cancelled."""
         while True:
             for group_id, since_ms in self._logs_to_clean.take_all().items():
                 backlog = self.backlog.setdefault(group_id, CleaningBacklog())
@@ -108,7 +111,10 @@ class Cleaner:
         return self._logs_to_clean.since_ms.get(group_id)
 
     def _urgency(self, group_id: GroupId) -> int:
-        """Return a sort key that puts first the replicas that refuse readers or have an erasure due."""
+        """Return a sort key that puts urgent replicas first.
+
+        A replica is urgent if it must erase keys, or cannot serve readers until it is compacted.
+        """
         group = self._host.groups.get(group_id)
         if group is None or not (log := cast("GroupLog", group.log)).orders:
             return 1
@@ -117,7 +123,7 @@ class Cleaner:
         return 0 if erases or not records.has_required_compaction else 1
 
     async def _work_on_replica(self, group_id: GroupId, backlog: CleaningBacklog) -> bool:
-        """Do the replica's next piece of work, and return whether nothing is left to do."""
+        """Run one round of cleaning for a replica, and return whether its cleaning is finished."""
         group = self._host.groups.get(group_id)
         if group is None or not cast("GroupLog", group.log).orders:
             return True
@@ -185,7 +191,11 @@ class Cleaner:
         )
 
     def _may_release(self, group: ReplicatedGroup, backlog: CleaningBacklog) -> bool:
-        """Return whether the cleaned entries may leave the Raft log now."""
+        """Return whether the Raft log may drop the entries that the cleaner has already rewritten.
+
+        A leader keeps them while a snapshot install sends the history, and for a limited time if a
+        follower lacks them.
+        """
         log = cast("GroupLog", group.log)
         now_ms = self._clock.monotonic_ms()
         history = log.records.history
@@ -203,7 +213,7 @@ class Cleaner:
         return now_ms - backlog.held_since_ms >= (ERASURE_WAIT_MS if erases else FOLLOWER_WAIT_MS)
 
     async def _throttle(self, size_bytes: int, *, is_read: bool = True) -> None:
-        """Count a piece of work, and sleep long enough to keep to the rate."""
+        """Count `size_bytes` of cleaning work, and sleep as needed to keep to the rate limit."""
         if is_read:
             self.read_bytes += size_bytes
         now_ms = self._clock.monotonic_ms()

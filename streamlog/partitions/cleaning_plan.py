@@ -91,10 +91,10 @@ def next_order(
     config: TopicConfig,
     now_ms: int,
 ) -> CleaningOrder | None:
-    """Return the cleaning order to issue after `last`, or None if none is needed.
+    """Return the cleaning order to issue after the order `last`, or None if none is needed.
 
-    `end` is the result of `cleanable_end`, and `first_tombstone` the first in the leader's history.
-    `data_end` is the offset after the partition's last record.
+    `end` is the result of `cleanable_end`. `first_tombstone` is the offset of the first tombstone in
+    the leader's cleaned records. `data_end` is the offset after the partition's last record.
     """
     order = (
         _advance_marks(last, data_end, config.delete_retention_ms, now_ms)
@@ -118,10 +118,11 @@ def next_order(
 def order_to_remove_aborted(
     markers: Iterable[Position], last: CleaningOrder
 ) -> CleaningOrder | None:
-    """Return an order that rewrites the log past the older half of its aborted transactions.
+    """Return a cleaning order that removes the records of the older half of the aborted transactions.
 
-    Replicas can then forget those transactions. Return None while this replica still remembers
-    transactions that the last order covered.
+    `markers` are the positions of the abort markers. After the cleaning, replicas can forget those
+    transactions. Return None if this replica still remembers transactions that the `last` order
+    covered.
     """
     ordered = sorted(markers)
     if ordered[0] < last.rewrite_below:
@@ -132,7 +133,11 @@ def order_to_remove_aborted(
 def _advance_marks(
     order: CleaningOrder, data_end: int, retention_ms: int, now_ms: int
 ) -> CleaningOrder:
-    """Return the order with its compaction marks advanced to the next stage where that is due."""
+    """Return the order with `required_below` and `tombstones_below` raised as far as time allows.
+
+    Compaction up to an offset becomes required after a grace period. The tombstones below that offset
+    are removed `retention_ms` later.
+    """
     required = order.required_below
     grace_ms = min(retention_ms, GRACE_MS_MAX)
     marks = [mark for mark in order.marks if mark.offset <= required]
@@ -148,9 +153,10 @@ def _advance_marks(
 
 
 def _limit_marks(marks: tuple[CompactionMark, ...]) -> tuple[CompactionMark, ...]:
-    """Drop a mark if there are too many. Its tombstones then wait for the next mark.
+    """Return the compaction marks, without one of them if there are more than MARKS_MAX.
 
-    The chosen mark is the one whose neighbours are closest in time, so that the marks spread evenly.
+    The tombstones below the dropped mark are then removed later, with those of the next mark. The
+    dropped mark is the one whose neighbours are closest in time, so that the marks stay evenly spread.
     """
     if len(marks) <= MARKS_MAX:
         return marks

@@ -46,9 +46,9 @@ def cleaning_status(
     retention: RetentionEnforcer,
     now_ms: float,
 ) -> CleaningStatus | None:
-    """Describe a replica at a monotonic time.
+    """Describe how far a replica is compacted and what delays that. `now_ms` is monotonic time.
 
-    Return None if nothing cleans its topic, or if the replica waits for a copy of its log.
+    Return None if the cleaner has no work on the topic, or if the replica waits for a snapshot install.
     """
     log = cast("GroupLog", group.log)
     group_id = group.creation.group_id
@@ -83,5 +83,5 @@ def cleaning_status(
 
 
 def _elapsed_ms(since_ms: float | None, now_ms: float) -> int:
-    """Return the time since `since_ms`. It is at least 1, because 0 means that nothing is waiting."""
+    """Return the milliseconds since `since_ms`, but at least 1, as 0 in a status means "not waiting"."""
     return 1 if since_ms is None else max(1, round(now_ms - since_ms))

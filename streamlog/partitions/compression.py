@@ -35,14 +35,17 @@ _CODEC_MASK: Final = 0xF << CODEC_SHIFT
 
 
 class BatchRecoder:
-    """Recodes validated batches as their topic requires, and reuses its zstd contexts."""
+    """Compresses or decompresses produced batches as their topic's `compression.type` requires.
+
+    It reuses its zstd contexts.
+    """
 
     def __init__(self) -> None:
         self._compressors: dict[int, zstandard.ZstdCompressor] = {}
         self._decompressor = new_decompressor()
 
     def recode(self, draft: BatchDraft, config: TopicConfig) -> BatchDraft:
-        """Return the batch to store, which is the same object if nothing changes.
+        """Return the batch with the compression that its topic requires, or `draft` if it has that.
 
         Raises StreamlogError(BATCH_TOO_LARGE) if the decompressed batch exceeds `max.batch.bytes`.
         """

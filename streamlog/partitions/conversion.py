@@ -53,7 +53,7 @@ NO_TIMESTAMP: Final = -1
 
 
 class BatchConverter:
-    """Runs a node's batch conversions, and caches the most recently used results."""
+    """Converts stored batches between the native format and Kafka's, with an LRU cache of results."""
 
     def __init__(self, worker: ComputeWorker) -> None:
         self._worker = worker
@@ -66,10 +66,10 @@ class BatchConverter:
     async def frames_in_format(
         self, version: int, stored: bytes, offset: int, max_bytes: int
     ) -> list[bytes]:
-        """Return the first frames of `stored` in the format `version`.
+        """Convert stored batches to the format `version`, and return those from `offset` on.
 
-        The first frame contains `offset`. The total is at most `max_bytes`, unless the first frame
-        alone is larger. Control batches are returned unchanged. Raises CORRUPT_LOG.
+        Their total size is at most `max_bytes`, unless the first batch alone is larger. Control batches
+        are returned unchanged. Raises CORRUPT_LOG.
         """
         found: dict[BatchHeader, list[bytes]] = {}
         missing: dict[BatchHeader, bytes] = {}
@@ -98,8 +98,9 @@ class BatchConverter:
         return frames
 
     def evict_topic(self, topic_id: int) -> None:
-        """Drop a topic's cached conversions. No reader would get them after an erasure, because a
-        rewritten batch has another header, but they should not stay in memory either.
+        """Drop a topic's converted batches from the cache, so that erased records leave memory too.
+
+        Readers would not get those batches anyway, because a rewritten batch has a different cache key.
         """
         for header in [each for each in self._cache if each.topic_id == topic_id]:
             self.cached_bytes -= _cache_size_bytes(self._cache.pop(header))
@@ -131,7 +132,10 @@ def _cache_size_bytes(frames: list[bytes]) -> int:
 
 
 def convert(header: BatchHeader, payload: bytes) -> list[bytes]:
-    """Return the frames of a data batch in the other format. Raises CORRUPT_LOG."""
+    """Convert a batch from the native format to Kafka's or the reverse, and return its new frames.
+
+    Raises CORRUPT_LOG.
+    """
     frames = []
     base = header.base_offset
     other = _to_native if header.version == KAFKA_FORMAT_VERSION else _to_kafka

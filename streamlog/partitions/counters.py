@@ -17,7 +17,7 @@ from streamlog.model.histogram import Histogram
 
 @dataclass(slots=True)
 class TopicCounters:
-    """The traffic of one topic on this node."""
+    """Counts the records and bytes that were produced to and fetched from one topic on this node."""
 
     produced_batches: int = 0
     """The batches that were stored and acknowledged, without detected duplicates."""
@@ -57,7 +57,7 @@ class TopicCounters:
 
 
 class TrafficCounters:
-    """The traffic of one node since it started."""
+    """Counts a node's produce and fetch traffic, latencies and errors since it started, for metrics."""
 
     def __init__(self) -> None:
         self._topics: dict[int, TopicCounters] = {}
@@ -75,7 +75,7 @@ class TrafficCounters:
         """Returns the metric history's current row for a topic id."""
 
     def topic(self, topic_id: int) -> TopicCounters:
-        """Return the counters of an existing topic. Add to them at once, and do not keep them."""
+        """Return the counters of an existing topic. Update them at once, and do not keep them."""
         counters = self._topics.get(topic_id)
         if counters is None:
             counters = self._topics[topic_id] = TopicCounters()

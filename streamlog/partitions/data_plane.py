@@ -94,7 +94,7 @@ class DataPlane:
         return cleaning_status(group, topic.config, self.cleaner, self.retention, now_ms)
 
     def start(self) -> None:
-        """Start retention, the cleaner and tiering. The node must know its metadata."""
+        """Start retention, the cleaner and tiering. Call this once the node has the cluster metadata."""
         self._cluster.on_replica_removed(self.partitions.drop_removed)
         self._tasks.start(
             run_periodically(

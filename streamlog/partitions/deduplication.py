@@ -27,7 +27,7 @@ from streamlog.v1.record_pb2 import Record, RecordSet
 
 
 class Deduplicator:
-    """Removes duplicate records from the batches of one node, and reuses its zstd contexts."""
+    """Drops produced records whose record ids were already stored within the deduplication window."""
 
     def __init__(self, ids: RecordIdIndexes) -> None:
         self._ids = ids
@@ -43,9 +43,10 @@ class Deduplicator:
         now_ms: int,
         holder: str,
     ) -> PartitionAppendResult:
-        """Append a valid batch that has the flag DEDUPLICATE, as `LocalPartition.append` does.
+        """Append a batch like `LocalPartition.append`, but without the records whose ids are known.
 
-        The new ids count against the share of `holder`. Raises StreamlogError.
+        The batch must be valid and have the flag DEDUPLICATE. `holder` is the user or topic whose share
+        of the memory for record ids the new ids use. Raises StreamlogError.
         """
         if not config.deduplication_window_ms:
             raise StreamlogError(

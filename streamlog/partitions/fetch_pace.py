@@ -23,10 +23,10 @@ QUIET_AFTER_S: Final = 0.25
 
 
 class FetchPacer:
-    """Paces the responses of one Fetch stream."""
+    """Slows down a Fetch stream that is catching up, so that its responses do not delay appends."""
 
     def __init__(self, appended_bytes: Callable[[], int]) -> None:
-        """`appended_bytes` returns the total number of bytes that the node has appended to all logs."""
+        """Create the pacer. `appended_bytes` returns the bytes that the node has appended in total."""
         self._loop = asyncio.get_running_loop()
         self._appended_bytes = appended_bytes
         self._seen_bytes = appended_bytes()
@@ -34,12 +34,12 @@ class FetchPacer:
         self._burst_bytes = self._left_bytes = BURST_BYTES
 
     def response_bytes_max(self, max_bytes: int) -> int:
-        """Return the maximum size of the next response, in bytes."""
+        """Return the size limit for the next Fetch response, which is lower while the node appends."""
         is_quiet = self._loop.time() >= self._quiet_at_s
         return max_bytes if is_quiet else min(max_bytes, self._burst_bytes)
 
     async def count_and_pause(self, size_bytes: int) -> None:
-        """Count a response, and pause if it ends the burst."""
+        """Count the bytes of a Fetch response, and pause after each burst while the node is appending."""
         self._left_bytes -= size_bytes
         if self._left_bytes > 0:
             return

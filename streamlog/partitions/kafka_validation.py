@@ -31,11 +31,10 @@ ON_LOOP_INFLATED_BYTES_MAX: Final = 64 * 1024
 async def validate_kafka_batch(
     draft: BatchDraft, config: TopicConfig, worker: ComputeWorker, compacted_topic: str = ""
 ) -> BatchDraft:
-    """Check every record, and return the batch in the form that its topic stores.
+    """Check every record of a batch in Kafka's format, and return the batch as its topic stores it.
 
-    `compacted_topic` is the topic's name if its records need keys.
-
-    Raises BATCH_TOO_LARGE or INVALID_BATCH.
+    `compacted_topic` is the topic's name if the topic is compacted, in which case every record needs a
+    key. Raises BATCH_TOO_LARGE or INVALID_BATCH.
     """
     payload = draft.payload
     codec = draft.codec
@@ -75,7 +74,11 @@ def _check_with_compiled_codec(draft: BatchDraft, plain: bytes) -> tuple[int, in
 def _complete_draft(
     draft: BatchDraft, plain: bytes, compacted_topic: str, least_ms: int, greatest_ms: int
 ) -> BatchDraft:
-    """Fill in the draft. The largest timestamp comes from the records, as some producers omit it."""
+    """Check a Kafka batch's keys and timestamps, and set its largest timestamp, size and checksum.
+
+    The largest timestamp is computed from the records, because some producers leave it out of the
+    header.
+    """
     if compacted_topic:
         refuse_keyless_record(compacted_topic, first_without_key(plain, is_kafka=True))
     for delta_ms in (0, least_ms, greatest_ms):

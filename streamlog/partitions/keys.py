@@ -22,7 +22,10 @@ ALL_HAVE_KEYS: Final = -1
 def missing_key_error(
     topic: str, which: str = "the record", index: int | None = None
 ) -> StreamlogError:
-    """Return the error for a record without a key. `index` is its place in its batch, from 0."""
+    """Return the INVALID_BATCH error for a record without a key in a compacted topic.
+
+    `index` is the record's index in its batch, counted from 0.
+    """
     return StreamlogError(
         Reason.INVALID_BATCH,
         f"{which} has no key, and topic {topic!r} is compacted: give every record a key, or send"
@@ -32,23 +35,26 @@ def missing_key_error(
 
 
 def refuse_keyless_record(topic: str, index: int) -> None:
-    """Raise INVALID_BATCH for the batch's record with this index, unless the index is NONE."""
+    """Raise INVALID_BATCH because the record at `index` has no key, unless `index` is ALL_HAVE_KEYS."""
     if index != ALL_HAVE_KEYS:
         raise missing_key_error(topic, f"the record at index {index} of the batch", index)
 
 
 def first_without_key(plain: bytes, is_kafka: bool) -> int:
-    """Return the index of the first record without a key in a valid payload, or NONE.
+    """Return the index of the first record without a key in a valid payload, or ALL_HAVE_KEYS.
 
-    `plain` is uncompressed. Kafka's records may take Python code per record, so call this on the
-    event loop only for those that the compiled codec has validated.
+    `plain` is the uncompressed payload. For Kafka's format, this may fall back on slow Python code.
+    Call it on the event loop only for a Kafka payload that the C extension has validated.
     """
     index = compiled.codec.first_without_key(plain, is_kafka) if compiled.codec else None
     return reference_first_without_key(plain, is_kafka) if index is None else index
 
 
 def reference_first_without_key(plain: bytes, is_kafka: bool) -> int:
-    """Find the first record without a key in Python. This is the compiled codec's reference."""
+    """Do the work of `first_without_key` in Python, for when the C extension cannot.
+
+    The C code must give the same results as this function.
+    """
     if is_kafka:
         has_key = [record.key is not None for record, _ in read_kafka_records(plain)]
     else:

@@ -55,7 +55,7 @@ ResponseT = TypeVar("ResponseT", bound=Message)
 
 
 def leader_unavailable_error(why: str) -> StreamlogError:
-    """Return a retriable error for a call that had no effect."""
+    """Return the retriable LEADER_NOT_AVAILABLE error, for a call that has had no effect."""
     return StreamlogError(Reason.LEADER_NOT_AVAILABLE, why, retry_after_ms=50)
 
 
@@ -88,7 +88,11 @@ class PartitionLeaderCalls:
         kind: type[RequestT],
         handler: Callable[[LocalPartition, RequestT], Awaitable[Message]],
     ) -> None:
-        """Register the handler of a method. It is cancelled when its caller is cancelled."""
+        """Register the function that handles calls of `method` for the partitions that this node leads.
+
+        `kind` is the protobuf type of the request. A running handler is cancelled if its caller is
+        cancelled.
+        """
         self.register_with_owner(method, kind, lambda at, request, _: handler(at, request))
 
     def register_with_owner(
@@ -97,11 +101,11 @@ class PartitionLeaderCalls:
         kind: type[RequestT],
         handler: Callable[[LocalPartition, RequestT, Owner | None], Awaitable[Message]],
     ) -> None:
-        """Register a handler that also receives the `owner` that was passed to `call`."""
+        """Register a handler like `register`, which also gets the `owner` argument of `call`."""
         self._handlers[method] = kind, handler
 
     def service(self) -> Service:
-        """Return the service that other nodes call."""
+        """Return the gRPC service through which other nodes call the partitions that this node leads."""
         return Service(SERVICE, {}, {"Call": self._serve_call_stream}, nodes_only=True)
 
     async def stop(self) -> None:
@@ -123,7 +127,10 @@ class PartitionLeaderCalls:
     async def list_offsets(
         self, leader: NodeId, request: ListOffsetsRequest
     ) -> ListOffsetsResponse:
-        """Ask one node about many partitions that it leads. Raises StreamlogError or CallFailed."""
+        """Send a ListOffsets request to the node that leads its partitions, and return the response.
+
+        Raises StreamlogError or CallFailed.
+        """
         if leader == self._node_id:
             return await list_offsets(self._partitions, request)
         if (address := self._view.address_of(leader)) is None:
@@ -226,7 +233,7 @@ class PartitionLeaderCalls:
 
 
 class ProtobufOutbox(StreamOutbox):
-    """The requests or responses that wait for their stream."""
+    """A queue of protobuf messages that wait to be serialized and sent on one stream."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -302,7 +309,10 @@ class _CallLink:
 async def receive_until_silent(
     stream: ClientStream | ServerStream, take: Callable[[bytes], None]
 ) -> None:
-    """Pass each message to `take`, until the stream ends or is silent for about SILENCE_S."""
+    """Pass each received message to the callback `take`, until the stream ends or falls silent.
+
+    The stream counts as silent after about SILENCE_S seconds without a message.
+    """
     loop = asyncio.get_running_loop()
     last_contact_s = loop.time()
 

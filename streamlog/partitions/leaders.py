@@ -10,11 +10,10 @@ from replication.types import GroupId, NodeId
 def known_leader(
     host: GroupHost, node_id: int, group_id: int, live: frozenset[NodeId] | None = None
 ) -> KnownLeader | None:
-    """Return the live leader of a Raft group as node `node_id` knows it, or None.
+    """Return the leader of a Raft group that this node (`node_id`) may name to clients, or None.
 
-    A node that stepped down without learning of a successor still has its own announcement.
-    Reporting that would send clients back to the same node. A leader that was silent for the
-    failure detection time is not reported either.
+    The result is None if the leader has been silent for the failure detection time. It is also None if
+    this node has stepped down and knows no successor, because clients would be sent back here.
 
     A caller that asks about many Raft groups can pass `host.live_nodes()` as `live`.
     """

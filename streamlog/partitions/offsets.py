@@ -25,7 +25,10 @@ Answer = log_service_pb2.OffsetAnswer
 async def list_offsets(
     partitions: LocalPartitions, request: log_service_pb2.ListOffsetsRequest
 ) -> log_service_pb2.ListOffsetsResponse:
-    """Answer each query independently. Raises INVALID_REQUEST for none or too many."""
+    """Answer a ListOffsets request, with a separate result or error for each of its queries.
+
+    Raises INVALID_REQUEST if the request has no queries or too many.
+    """
 
     async def answer(query: Query) -> Answer:
         blank = Answer(topic_id=query.topic_id, partition=query.partition)
@@ -44,7 +47,10 @@ async def _fill_answer(query: Query, partition: LocalPartition, answer: Answer) 
 
 
 async def _skip_aborted_batches(partition: LocalPartition, offset: Offset) -> Offset:
-    """Skip the aborted batches at an offset, which would otherwise look like lag that never ends."""
+    """Return the offset that follows any batches of aborted transactions at `offset`.
+
+    Consumers never receive those batches, so they would otherwise look like lag that never ends.
+    """
     table = partition.log.records.transactions
     end = partition.creation.offset_at(table.aborted_end) if table is not None else 0
     for _ in range(ABORTED_BYTES_MAX // READ_BYTES):

@@ -34,7 +34,7 @@ part of the log's state until then."""
 
 
 def has_holes(group: ReplicatedGroup) -> bool:
-    """Return whether retained records may have been rewritten by the cleaner, or aborted."""
+    """Return whether the partition's retained offsets may have gaps, from cleaning or from aborts."""
     log = cast("GroupLog", group.log)
     table = None if log.needs_install else log.records.transactions
     end = max(log.orders[-1].rewrite_below if log.orders else 0, table.aborted_end if table else 0)
@@ -44,7 +44,7 @@ def has_holes(group: ReplicatedGroup) -> bool:
 
 
 def finished_erasure(group: ReplicatedGroup) -> Position:
-    """Return the position of the newest erasure if this replica has carried it out, or else 0."""
+    """Return the log position of the newest key erasure if this replica has finished it, or else 0."""
     log = cast("GroupLog", group.log)
     position = committed_order(log.orders, group.commit_end).last_erasure
     return position if position and position <= log.records.cleaned_end else Position(0)
@@ -59,10 +59,11 @@ def start_offset(group: ReplicatedGroup) -> Offset:
 
 
 class CleaningOrderIssuer:
-    """Appends one partition's cleaning orders and moves its start, one change at a time.
+    """Appends the control entries that make a partition's replicas compact, erase or trim records.
 
-    Each method returns when its change is committed. It raises NotLeader unless this replica is an
-    established leader, and LeadershipLost if the outcome is unknown.
+    It makes one change at a time, and each method returns when its change is committed. A method raises
+    NotLeader unless this replica is an established leader, and LeadershipLost if the outcome is
+    unknown.
     """
 
     __slots__ = ("_group", "_lock", "_log")
@@ -73,10 +74,10 @@ class CleaningOrderIssuer:
         self._lock = asyncio.Lock()
 
     async def move_start(self, position: Position, *, is_exact: bool = False) -> None:
-        """Delete the records below the offset of a committed position.
+        """Delete the partition's records below a committed log position, on all replicas.
 
-        The batch that contains the offset stays whole, unless `is_exact` is set or the partition
-        has a history. Both need cluster version 9.
+        A batch that spans the position is kept whole, unless `is_exact` is set or the partition has a
+        history. Deleting part of a batch needs cluster version 9.
         """
         group = self._group
         log = self._log
@@ -95,10 +96,10 @@ class CleaningOrderIssuer:
     async def issue_order(
         self, plan: Callable[[CleaningOrder], CleaningOrder | None]
     ) -> CleaningOrder | None:
-        """Append the cleaning order that `plan` derives from the last one, and return it.
+        """Append the cleaning order that the callback `plan` returns, and return that order.
 
-        The order that `plan` gets already has the position of the new entry. If `plan` returns None,
-        nothing is appended.
+        `plan` gets a copy of the previous order, with the position of the new entry. If `plan` returns
+        None, nothing is appended.
         """
         async with self._lock:
             return await self._issue_order_locked(plan)
@@ -108,8 +109,9 @@ class CleaningOrderIssuer:
     ) -> Position:
         """Order every replica to remove all present records of 1 to `erasure.KEYS_MAX` keys.
 
-        `salt` is random. Return the order's position, which `StoredRecords.has_erased` takes.
-        `is_noted` lets tables learn of the erasure, and needs cluster version 17.
+        `salt` is random. Return the order's log position, with which `StoredRecords.has_erased` checks
+        the progress. With `is_noted`, later orders repeat that position, so that tables which were
+        built from the topic learn of the erasure. That needs cluster version 17.
         """
         erasure = Erasure.from_keys(keys, salt)
 
@@ -161,7 +163,10 @@ class CleaningOrderIssuer:
         return order
 
     async def _data_end_before(self, position: Position) -> Offset:
-        """Return the offset after the last record below a position, or else the position's own."""
+        """Return the offset after the last data record below a log position.
+
+        If that cannot be determined, return the offset of the position itself.
+        """
         creation = self._group.creation
         if not creation.slot_bits and position >= self._log.start.end:
             try:

@@ -84,7 +84,7 @@ class StoredBatchRun(NamedTuple):
 
     @classmethod
     def from_frames(cls, frames: bytes) -> StoredBatchRun:
-        """Describe `frames`, which must be one or more whole batches."""
+        """Wrap one or more whole stored batches, and compute their end offset and record count."""
         position = end = records = 0
         is_native = True
         while position < len(frames):
@@ -100,7 +100,10 @@ Watcher = Callable[["LocalPartition"], None]
 
 
 class LocalPartition:
-    """Appends to and reads from one local replica, and observes its Raft group."""
+    """A partition's replica on this node, through which all protocols append and read records.
+
+    It observes its Raft group to learn of commits and of changes of leadership.
+    """
 
     def __init__(self, group: ReplicatedGroup) -> None:
         self.group = group
@@ -130,10 +133,11 @@ class LocalPartition:
         append_time_ms: int | None,
         may_wait: bool = True,
     ) -> PartitionAppendResult:
-        """Check the batch, and have it proposed if it must be stored. This never waits.
+        """Check a batch's sequence number and conditions, and propose it to Raft unless it is a retry.
 
-        Unless `may_wait` is set, the result has its offset on return. Raises what `Proposer.add`
-        raises, in which case nothing was appended.
+        This never blocks. With `may_wait`, the batch may be held back briefly to share a proposal, and
+        otherwise the result has its offset on return. Raises what `Proposer.add` raises, in which case
+        nothing was appended.
         """
         group = self.group
         proposer = self.proposer
@@ -174,7 +178,11 @@ class LocalPartition:
         return append
 
     def _when_refusal_is_certain(self, refusal: StreamlogError) -> Future[Any] | None:
-        """Return a future for when a refusal may be sent, or None if that is now."""
+        """Return a future that is done once an append's error may be sent to the producer, or None.
+
+        The error may depend on uncommitted entries, or on this node still being the leader. None means
+        that the error may be sent now.
+        """
         reached = self.when_position_committed(self.log.end.end)
         if refusal.reason not in (Reason.CONDITION_FAILED, Reason.OUT_OF_ORDER_SEQUENCE):
             return reached
@@ -207,13 +215,16 @@ class LocalPartition:
             )
 
     def when_committed(self, end: int) -> Future[None] | None:
-        """Return a future for when the offsets below `end` are committed. See `when_position_committed`."""
+        """Return a future that is done once the offsets below `end` are committed, or None if they are.
+
+        See `when_position_committed`.
+        """
         return self.when_position_committed(self.creation.first_position(Offset(end)))
 
     def when_position_committed(self, end: Position) -> Future[None] | None:
-        """Return a future for when [0, end) is committed and the leader's term is established.
+        """Return a future that is done once the log is committed up to `end`, or None if it already is.
 
-        Returns None if that is already true.
+        A new leader must also have committed an entry of its own term.
         """
         if self.group.is_established_leader and end <= self.group.commit_end:
             return None
@@ -264,7 +275,7 @@ class LocalPartition:
     def has_data_at(self, offset: Offset, *, uncommitted: bool = False) -> bool:
         """Return whether there is something to read at the offset. Raises OffsetOutOfRange.
 
-        An offset beyond the readable end is not always an error, because a new leader may not know
+        An offset beyond the high watermark is not always an error, because a new leader may not know
         yet how far the log is committed.
         """
         end = self.readable_end
@@ -281,7 +292,10 @@ class LocalPartition:
         return not self.log.segment_log.state.exact
 
     def _may_miss_removals(self) -> bool:
-        """Return whether this new leader's log has a trim or order that is not known to be committed."""
+        """Return whether this leader's log has a trim or cleaning order that may not be committed yet.
+
+        A new leader must not serve records that such an entry may already have removed.
+        """
         log = self.log
         group = self.group
         return group.role is Role.LEADER and (
@@ -290,10 +304,11 @@ class LocalPartition:
         )
 
     def must_wait_for_tier(self, offset: Offset) -> bool:
-        """Return whether the batch at a readable offset has yet to come from the object store.
+        """Return whether a read at this offset must wait for a download from the object store.
 
-        If so, it is requested, and the watchers are called when they should ask again. A reader asks
-        before it takes anything that other readers need. Raises what `TierReader` raises.
+        If so, the download is started, and the partition's watchers are called when they should ask
+        again. A reader calls this before it reserves anything that other readers need. Raises what
+        `TierReader` raises.
         """
         if not self.log.orders:
             return False
@@ -327,9 +342,10 @@ class LocalPartition:
     def _reader_view_at(
         self, offset: Offset, uncommitted: bool
     ) -> tuple[StoredRecords, Position, LogTransactions | None]:
-        """Return a reader's records, its end position, and the transactions that hide aborted batches.
+        """Return what a read at this offset needs: the records, where to stop, and the transactions.
 
-        Raises OFFSET_NOT_AVAILABLE or LogCorrupt.
+        The transactions serve to hide aborted batches, and are None if nothing must be hidden. Raises
+        OFFSET_NOT_AVAILABLE or LogCorrupt.
         """
         records = self.log.records
         end = self.group.commit_end
@@ -352,19 +368,26 @@ class LocalPartition:
 
     @property
     def data_end(self) -> Offset:
-        """The readable end, without the control entries after the last record."""
+        """The offset after the last committed record, which ignores any control entries that follow it.
+
+        If finding that offset would need the disk, the value is the high watermark instead.
+        """
         end = self.log.data_end_before_nowait(self.group.commit_end)
         return self.readable_end if end is None else Offset(end)
 
     @property
     def compaction_required_below(self) -> Offset:
-        """The offset below which this replica knows that it must be compacted to serve readers."""
+        """The offset up to which a replica must be compacted before it may serve readers there.
+
+        The value comes from the newest cleaning order in this replica's log.
+        """
         return self.log.orders[-1].required_below if self.log.orders else Offset(0)
 
     async def data_start(self) -> Offset:
         """Return the offset after the last deleted record. Raises OFFSET_NOT_AVAILABLE.
 
-        A reader at this offset has missed only control entries.
+        That offset may be below the log's start. A consumer there has missed only control entries, and
+        no records.
         """
         while True:
             if self.is_leader:
@@ -389,7 +412,7 @@ class LocalPartition:
         return self.start
 
     async def last_offset(self) -> Offset:
-        """Return the readable end, confirmed by a majority.
+        """Return the high watermark, after a majority has confirmed that this replica still leads.
 
         Raises OFFSET_NOT_AVAILABLE or TimeoutError.
         """
@@ -400,7 +423,8 @@ class LocalPartition:
     async def offset_for_timestamp(self, timestamp_ms: int) -> tuple[Offset, int | None]:
         """Return the offset and timestamp of the first record at or after `timestamp_ms`.
 
-        Returns the end and None if all records are older. Raises as `last_offset` does.
+        If all records are older, return the high watermark and None. Raises the same errors as
+        `last_offset`.
         """
         end = await self.last_offset()
         found = await self._find_first_record(self.start, timestamp_ms)
@@ -430,10 +454,10 @@ class LocalPartition:
     async def record_at(self, offset: Offset) -> tuple[Offset, int] | None:
         """Return the offset and timestamp of the first record from `offset` on, or None.
 
-        No majority confirms the result, because lag is looked up often and may be slightly stale.
-        If the object store is slow or fails, the result is the offset itself with the tier's latest
-        timestamp, so that lag stays visible.
-        Raises OFFSET_NOT_AVAILABLE.
+        This serves to measure consumer lag, which is looked up often and may be slightly stale, so
+        leadership is not confirmed first. If the object store is slow or fails, the result is `offset`
+        itself with the latest timestamp in the object store, so that the lag stays visible. Raises
+        OFFSET_NOT_AVAILABLE.
         """
         self._check_established()
         at = max(offset, self.start)
@@ -480,7 +504,7 @@ class LocalPartition:
     # Watching.
 
     def watch(self, watcher: Watcher) -> None:
-        """Call `watcher` from now on."""
+        """Call `watcher` whenever the partition may have new records, or its leadership changes."""
         self._watchers[watcher] = None
 
     def unwatch(self, watcher: Watcher) -> None:
@@ -499,7 +523,7 @@ class LocalPartition:
         return bool(self._watchers)
 
     def notify_watchers(self) -> None:
-        """Call the watchers."""
+        """Call the callbacks that were registered with `watch`, so that readers check the partition."""
         for watcher in tuple(self._watchers):
             watcher(self)
 
@@ -513,13 +537,13 @@ class LocalPartition:
         self.notify_watchers()
 
     def on_leadership_established(self, term: Term) -> None:
-        """Release the results that depended on entries of earlier terms."""
+        """Complete the appends and other requests that waited for a new leader's first commit."""
         del term
         self._release_waiters()
         self.notify_watchers()
 
     def on_commit_advanced(self, end: Position) -> None:
-        """Release the results that are now committed, and notify the watchers."""
+        """Complete the requests that waited for this commit, and wake the partition's readers."""
         del end
         if self._waiters:
             self._release_waiters()
@@ -527,7 +551,10 @@ class LocalPartition:
             self.notify_watchers()
 
     def on_log_replaced(self) -> None:
-        """Forget the cached `data_start`, which a forced recovery can change for the same start."""
+        """Clear the cached `data_start`, because a snapshot install has replaced the log.
+
+        A forced recovery can change that offset even if the log's start stays the same.
+        """
         self._data_start = (Position(0), Offset(0))
 
     def on_membership_changed(self, membership: Membership, committed: bool) -> None:

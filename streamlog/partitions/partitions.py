@@ -16,7 +16,7 @@ from streamlog.serving.error_mapping import to_streamlog_error
 
 
 class LocalPartitions(CallerBoundService):
-    """The partitions that have a replica on this node. Each is created on first use."""
+    """Finds the `LocalPartition` for a topic and partition number, and creates it on first use."""
 
     def __init__(self, node_id: int, view: ClusterView, host: GroupHost) -> None:
         self._node_id = node_id
@@ -65,7 +65,10 @@ class LocalPartitions(CallerBoundService):
         return partition
 
     def find_leader_in_topic(self, topic: Topic, number: int) -> LocalPartition:
-        """Return the local replica, which must lead, of a topic that the caller has authorized."""
+        """Return the local replica of a topic's partition, or raise unless that replica is the leader.
+
+        The caller must already have checked that the topic may be accessed.
+        """
         partition = self._find_in_topic(topic, number)
         if partition.group.role is not Role.LEADER:
             raise self._not_leader_error(partition.group.creation.group_id)
@@ -78,7 +81,7 @@ class LocalPartitions(CallerBoundService):
         return to_streamlog_error(error)
 
     def cannot_serve_error(self, partition: LocalPartition) -> StreamlogError:
-        """Return the error for a reader that this node can no longer serve."""
+        """Return the error that ends a read because this node no longer leads or holds the partition."""
         if partition.removed or partition.group is not self._host.groups.get(
             partition.group.creation.group_id
         ):

@@ -67,7 +67,10 @@ async def answer_from_local_leader(
     answer: PartitionAnswerT,
     fill: Callable[[LocalPartition, PartitionAnswerT], Awaitable[None]],
 ) -> PartitionAnswerT:
-    """Fill in the answer from the local leader, or set its error, and return it."""
+    """Run `fill` on the partition that `answer` names, if this node leads it, and return `answer`.
+
+    If this node does not lead the partition, or if `fill` fails, the error is stored in `answer`.
+    """
     try:
         partition = partitions.find_leader(answer.topic_id, answer.partition)
     except StreamlogError as error:

@@ -61,7 +61,7 @@ class PartitionAppendResult:
 
 @dataclass(slots=True)
 class _NextProposal:
-    """The batches of the next proposal."""
+    """The small batches that are being collected, to be proposed to Raft together."""
 
     ready: Future[None]
     drafts: list[BatchDraft] = field(default_factory=list)
@@ -87,10 +87,11 @@ class Proposer:
         return self._uncommitted_by_producer.get(producer_id, 0)
 
     def add(self, draft: BatchDraft, *, may_wait: bool) -> PartitionAppendResult:
-        """Propose a batch now or soon. Call `flush_producer` first if it has a producer.
+        """Propose a batch to Raft now or, with `may_wait`, possibly a little later with other batches.
 
-        Raises what `ReplicatedGroup.propose` raises, in which case nothing was appended. For a
-        batch that waits, `PartitionAppendResult.ready` fails with that error instead.
+        For a batch of an idempotent producer, call `flush_producer` first. Raises what
+        `ReplicatedGroup.propose` raises, in which case nothing was appended. If the batch is proposed
+        later, `PartitionAppendResult.ready` fails with that error instead.
         """
         size_bytes = draft.size_bytes
         has_producer = draft.format_and_flags & HAS_PRODUCER
@@ -121,12 +122,15 @@ class Proposer:
         return append
 
     def flush_producer(self, producer_id: int) -> None:
-        """Propose this producer's waiting batch, so that the check of its next batch sees it."""
+        """Propose the collected batches now, if one of them is from this producer.
+
+        The sequence check of the producer's next batch then finds the earlier batch in the log.
+        """
         if self._next_proposal is not None and producer_id in self._next_proposal.producers:
             self.flush()
 
     def flush(self) -> None:
-        """Propose the waiting batches now. If that is refused, all of them fail."""
+        """Propose the collected batches to Raft now. If Raft refuses the proposal, they all fail."""
         waiting = self._next_proposal
         self._next_proposal = None
         if waiting is None:

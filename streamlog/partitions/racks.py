@@ -36,7 +36,7 @@ KEEP_AT_LEADER_S: Final = 30.0
 
 @dataclass(slots=True)
 class _ReaderRoute:
-    """The redirect state of one reader for one partition."""
+    """When one reader of a partition was last sent to a follower, and how long it stays at the leader."""
 
     redirected_s: float | None = None
     keep_s: float = FIRST_KEEP_AT_LEADER_S
@@ -48,7 +48,7 @@ class _ReaderRoute:
 
 @dataclass(slots=True)
 class ReaderRedirects:
-    """The redirect state of one stream or connection."""
+    """Remembers, for one consumer's stream or connection, when it was redirected to followers."""
 
     routes: WeakKeyDictionary[LocalPartition, _ReaderRoute] = field(
         default_factory=WeakKeyDictionary
@@ -58,7 +58,7 @@ class ReaderRedirects:
 
 
 class RackRouter:
-    """Decides where a leader redirects readers, and whether a local follower may serve them."""
+    """Redirects consumers to a follower in their own rack, and lets local followers serve consumers."""
 
     def __init__(
         self,
@@ -83,7 +83,7 @@ class RackRouter:
         listener: str,
         reader: ReaderRedirects,
     ) -> Node | None:
-        """Return the node that the leader redirects the reader to, or None to serve it here."""
+        """Return the node in the consumer's rack that should serve it, or None if this leader should."""
         now_s = asyncio.get_running_loop().time()
         route = reader.routes.get(partition)
         if route is None or now_s - (route.redirected_s or now_s) >= QUICK_RETURN_S:
@@ -116,9 +116,10 @@ class RackRouter:
     def watch_leader_position(
         self, partition: LocalPartition, rack: str
     ) -> tuple[ServingFollower, asyncio.Future[None]] | None:
-        """Track the leader's position for a local follower. See `WatermarkStream.follow`.
+        """Start polling the leader's high watermark, so that the local follower can serve consumers.
 
-        Return None if this node has no follower that can serve readers in that rack.
+        Return the result of `WatermarkStream.follow`, or None if this node has no follower of the
+        partition that can serve consumers in that rack.
         """
         leader = partition.group.leader
         if (
@@ -138,7 +139,10 @@ class RackRouter:
         return stream.follow(partition)
 
     def may_serve(self, follower: ServingFollower, offset: int, rack: str) -> bool:
-        """Return whether the follower may serve the reader. Check this before each read."""
+        """Return whether the local follower may serve a consumer in this rack at this offset.
+
+        Check this before each read.
+        """
         return follower.may_serve(offset) and self._includes_this_node(
             self._replicas_in_rack(rack, follower.partition)
         )
@@ -147,7 +151,7 @@ class RackRouter:
         return any(node.node_id == self._node_id for _, node in replicas)
 
     def _replicas_in_rack(self, rack: str, partition: LocalPartition) -> list[tuple[Replica, Node]]:
-        """Return the rack's replicas, except those that are leaving or on inactive nodes."""
+        """Return the partition's replicas in a rack, except those being removed or on inactive nodes."""
         state = self._view.state
         placed = self._view.partition(partition.topic_id, partition.number)
         if state is None or placed is None or state.cluster_version < VERSION_WITH_KAFKA:

@@ -55,7 +55,10 @@ class StoredIds(NamedTuple):
 
 @dataclass(slots=True)
 class RecordIdIndex:
-    """The record ids of one partition during one term."""
+    """Maps the recent record ids of one partition to their offsets, so that its leader finds duplicates.
+
+    An index is valid for one Raft term.
+    """
 
     term: Term
     since_ms: int
@@ -69,15 +72,18 @@ class RecordIdIndex:
 
 
 def topic_holder(topic_id: int) -> str:
-    """Return the name under which a topic's ids are counted if their writer is not known.
+    """Return a stand-in for a user name, for charging record ids to a topic's share of the memory.
 
-    The name is not a valid user name.
+    It is used if the user who wrote the records is unknown. It never equals a valid user name.
     """
     return f"the topic with the id {topic_id}"
 
 
 class RecordIdIndexes:
-    """Loads, limits and expires the record id indexes of one node."""
+    """Holds the in-memory indexes with which a node's leaders detect duplicate record ids.
+
+    It loads them from the logs, limits their size, and expires old ids.
+    """
 
     def __init__(
         self, view: ClusterView, clock: ClusterClock, worker: ComputeWorker, tasks: TaskOwner
@@ -91,9 +97,9 @@ class RecordIdIndexes:
         self._shares = SharedLimit(NODE_IDS_MAX)
 
     def index(self, partition: LocalPartition, since_ms: int) -> RecordIdIndex:
-        """Return the index of a partition that this node leads.
+        """Return the record ids stored since `since_ms` in a partition that this node leads.
 
-        Raises OVERLOADED while the index is loading, or CORRUPT_LOG.
+        Raises OVERLOADED while the index is being loaded from the log, or CORRUPT_LOG.
         """
         if not self._clock.was_confirmed:
             message = "record ids wait until most nodes agree on the time"
@@ -114,7 +120,10 @@ class RecordIdIndexes:
     def capacity_error(
         self, index: RecordIdIndex, count: int, holder: str
     ) -> StreamlogError | None:
-        """Return why the holder cannot add this many ids now, or None if it can."""
+        """Return an OVERLOADED error if `count` more record ids do not fit in memory, or else None.
+
+        `holder` is the user or topic whose share of the memory the ids would use.
+        """
         for shares in (index.shares, self._shares):
             if not shares.may_take(holder, count):
                 return self._no_room_error(index, count, shares.explain_refusal(holder))
@@ -221,10 +230,10 @@ def ids_of(record_set: RecordSet) -> tuple[bytes, ...]:
 
 
 def _read_stored_ids(frames: bytes, end: Offset, holder: str) -> tuple[list[StoredIds], Offset]:
-    """Read the record ids from frames. Return them, and the next offset to read.
+    """Return the record ids in stored frames, and the offset at which to continue reading.
 
-    The result has no more ids than the event loop may index at once. The offset is `end` if there are
-    no frames.
+    Reading stops early once there are as many ids as the event loop may index at once. If `frames` is
+    empty, the returned offset is `end`.
     """
     batches = []
     count = 0

@@ -56,7 +56,7 @@ _LOG = logging.getLogger(__name__)
 
 
 class CleaningObstacle(StrEnum):
-    """The reason why a leader orders no cleaning."""
+    """The reason why a partition's leader is postponing compaction or other cleaning."""
 
     QUEUE = "queue"
     """A queue holds back the records that are due."""
@@ -195,7 +195,7 @@ class RetentionEnforcer:
     async def _order_cleaning(
         self, group: ReplicatedGroup, topic: Topic, holds: _GetHolds, now_ms: int
     ) -> None:
-        """Issue the next cleaning order, once this replica has carried out the last one."""
+        """Order the partition's next cleaning if one is due, and the leader has finished the last."""
         creation = group.creation
         config = topic.config
         term = group.term

@@ -27,19 +27,19 @@ class KeyAndValue(Protocol):
 
 
 class SchemaRules(Protocol):
-    """Checks records against the subjects of their topic.
+    """Validates produced records against their topic's schemas in the schema registry.
 
-    A record that breaks the rules gets SCHEMA_VIOLATION. If the record cannot be checked, the error
-    is SCHEMA_REGISTRY_UNAVAILABLE, which is retriable, or says why this node cannot parse the schema.
+    An invalid record gets SCHEMA_VIOLATION. If a record cannot be checked, the error is
+    SCHEMA_REGISTRY_UNAVAILABLE, which is retriable, or says why this node cannot parse the schema.
     """
 
     async def check_batch(self, topic: Topic, draft: BatchDraft) -> None:
-        """Raise StreamlogError unless all records of a well-formed batch may be stored."""
+        """Raise StreamlogError unless all records of the batch match their topic's schemas."""
 
     async def find_invalid_records(
         self, topic: Topic, records: Sequence[KeyAndValue], which: str = "the record"
     ) -> dict[int, StreamlogError]:
-        """Return an error for each record that may not be stored, by the record's index.
+        """Return an error for each record that fails schema validation, keyed by the record's index.
 
-        `which` names the record in the error's message.
+        `which` supplies the words that identify a record in its error message.
         """

@@ -17,7 +17,10 @@ Otherwise one wrong date could freeze the partition's append time for years.
 
 
 class AppendClock:
-    """Keeps one partition's append time from decreasing. The ids of Redis stream entries need that."""
+    """Chooses the append timestamps of one partition's batches, so that they do not decrease.
+
+    The ids of Redis stream entries depend on that.
+    """
 
     __slots__ = ("_last_ms", "_term")
 
@@ -26,7 +29,10 @@ class AppendClock:
         self._last_ms = 0
 
     def time_ms(self, log: SegmentLog, term: int, now_ms: int) -> int:
-        """Return the time for the next batch of the leader of this term."""
+        """Return the append time for the next batch: `now_ms`, or the last one if that is a bit later.
+
+        In a new `term`, the last append time is first looked up in the log.
+        """
         if term != self._term:
             # The producers' last batches are known even if their records have been deleted.
             times_ms = [

@@ -26,7 +26,10 @@ class TransactionStatus:
 
 
 def transaction_status(group: ReplicatedGroup, wall_ms: int) -> TransactionStatus | None:
-    """Describe a replica, or return None if it is lost or has never had a transaction."""
+    """Describe a replica's open and aborted transactions.
+
+    Return None if the replica has no usable log, or has never had a transaction.
+    """
     log = cast("GroupLog", group.log)
     if log.needs_install or (table := log.records.transactions) is None:
         return None

@@ -56,7 +56,10 @@ class _Replica(Protocol):
 
 
 class CoordinatorQueries:
-    """A leader's open queries to coordinators about whether a transaction is still running."""
+    """Tracks a leader's pending questions to transaction coordinators: is this transaction running?
+
+    An answer is discarded if a commit or abort marker of the same producer arrives before it.
+    """
 
     __slots__ = ("_group", "_latest_markers", "_open_queries")
 
@@ -67,9 +70,10 @@ class CoordinatorQueries:
         """For each producer, the term and the serial of its latest marker, if this leader wrote it."""
 
     async def ask(self, producer_id: int, question: Callable[[], Awaitable[int]]) -> int:
-        """Run a query, and return the transaction's serial. The caller must use it without waiting.
+        """Ask a coordinator through `question`, and return the running transaction's serial number.
 
-        Raises NotLeader or CONCURRENT_TRANSACTIONS if the transaction may have ended meanwhile.
+        The caller must use the answer before its next `await`. Raises NotLeader or
+        CONCURRENT_TRANSACTIONS if the transaction may have ended during the query.
         """
         group = self._group
         term = self._group.term
@@ -87,22 +91,22 @@ class CoordinatorQueries:
             return serial
 
     def invalidate(self, producer_id: int) -> None:
-        """Make the open queries about a producer fail, because one of its markers has arrived."""
+        """Make the pending queries about a producer fail, because one of its transactions has ended."""
         self._open_queries.pop(producer_id, None)
         self._latest_markers.pop(producer_id, None)
 
     def record_marker(self, producer_id: int, serial: int) -> None:
-        """Remember that this leader has ended a transaction that was open in its log."""
+        """Remember the serial number of the producer's transaction that this leader has just ended."""
         self._latest_markers[producer_id] = self._group.term, serial
         if len(self._latest_markers) > REMEMBERED_MARKERS_MAX:
             del self._latest_markers[next(iter(self._latest_markers))]
 
     def latest_marker_serial(self, producer_id: int) -> int:
-        """Return the serial of the producer's latest marker if this leader wrote it, and otherwise 0.
+        """Return the serial number of the producer's last transaction that this leader ended, or 0.
 
-        No marker of a later transaction has arrived then. Such a transaction begins only after the
-        recorded marker is stored. So no earlier leader can have had its marker, and this leader would
-        have called `invalidate`.
+        A nonzero result proves that no later transaction of the producer has ended in this partition. A
+        later one begins only after the recorded marker is stored. An earlier leader therefore cannot
+        have received its marker, and this leader would have called `invalidate`.
         """
         term, serial = self._latest_markers.get(producer_id, (0, 0))
         return serial if term == self._group.term else 0
@@ -120,10 +124,10 @@ class CoordinatorQueries:
 
 
 class PartitionTransactions:
-    """Writes the begin entries and markers of one partition.
+    """Writes the entries that begin, commit and abort transactions in one partition's log.
 
     The methods raise a ReplicationError unless this replica leads, and TimeoutError if no majority
-    confirms that it does.
+    confirms its leadership.
     """
 
     __slots__ = ("_partition", "coordinator_queries")
@@ -133,11 +137,17 @@ class PartitionTransactions:
         self.coordinator_queries = CoordinatorQueries(partition.group)
 
     def table(self) -> LogTransactions:
-        """Return the transactions up to the log's end. Raises OVERLOADED while they are unknown."""
+        """Return the partition's open and aborted transactions, including uncommitted entries.
+
+        Raises OVERLOADED while they are being rebuilt after a truncation of the log.
+        """
         return self._partition.log.segment_log.state.known_transactions() or NO_TRANSACTIONS
 
     def is_open(self, transactional_id: str, producer_id: int, epoch: int) -> bool:
-        """Return whether this producer may append transactional batches without `begin`."""
+        """Return whether this producer, with this epoch, has an open transaction in the partition.
+
+        If so, it may append transactional batches without calling `begin`.
+        """
         found = self.table().open.get(producer_id)
         return found is not None and (found.transactional_id, found.epoch) == (
             transactional_id,
@@ -145,10 +155,11 @@ class PartitionTransactions:
         )
 
     def check_batch(self, draft: BatchDraft) -> None:
-        """Raise INVALID_TRANSACTION_STATE unless a producer's batch fits its transaction, if any.
+        """Raise INVALID_TRANSACTION_STATE unless the batch matches its producer's transaction state.
 
-        Any writer can name a producer id. Its plain batch must not pass for a transaction's batch,
-        which would then count as a duplicate and never be stored.
+        A batch must be transactional exactly when its producer has a transaction open here. Any client
+        can use any producer id, so a plain batch could otherwise take a transaction's sequence number.
+        The transaction's own batch would then count as a duplicate, and never be stored.
         """
         found = self.table().open.get(draft.producer_id)
         number = self._partition.number
@@ -186,9 +197,10 @@ class PartitionTransactions:
         epoch: int,
         ask_coordinator: Callable[[], Awaitable[int]],
     ) -> None:
-        """Open the producer's transaction here, without waiting for the entry's commit.
+        """Append the entry that opens a producer's transaction here, without waiting for its commit.
 
-        `ask_coordinator` returns the serial of the running transaction, or raises.
+        `ask_coordinator` returns the serial number of the running transaction, or raises if it has
+        ended.
         """
 
         async def question() -> int:
@@ -210,9 +222,10 @@ class PartitionTransactions:
             )
 
     async def end(self, producer_id: int, serial: int, *, commit: bool) -> None:
-        """Store an outcome that a coordinator has committed, and return when no replica can lose it.
+        """Append a transaction's commit or abort marker, and return once a majority has stored it.
 
-        It succeeds also if the transaction has no batch here, or has ended before.
+        The coordinator must already have committed that outcome. The call also succeeds if the
+        transaction has no batch here, or has already ended.
         """
         partition = self._partition
         self.coordinator_queries.invalidate(producer_id)
@@ -227,13 +240,16 @@ class PartitionTransactions:
             await committed
 
     async def end_abandoned(self, abandoned: OpenTransaction, *, commit: bool) -> None:
-        """End a transaction for which its coordinator will send no more markers, if it is open."""
+        """End a transaction that is still open here, but for which no more markers will arrive."""
         await self._partition.last_offset()  # A deposed leader has merely missed the marker.
         if self.table().open.get(abandoned.producer_id) == abandoned:
             await self.end(abandoned.producer_id, abandoned.serial, commit=commit)
 
     async def _abort_earlier(self, producer_id: int, serial: int) -> None:
-        """Abort an earlier transaction that is still open, since a forced recovery lost its marker."""
+        """Abort the producer's open transaction if it is older than the one with the number `serial`.
+
+        Such a transaction stays open if a forced recovery has lost its marker.
+        """
         found = self.table().open.get(producer_id)
         if found is not None and found.serial < serial:
             await self._partition.last_offset()  # A deposed leader has merely missed the marker.
@@ -269,6 +285,10 @@ class PartitionTransactions:
 
 
 def _ignore_result(committed: asyncio.Future[None]) -> None:
-    """Discard a proposal's failure. Its dependents wait for a later position, and get it from there."""
+    """Retrieve and discard a proposal's exception, so that asyncio does not log it.
+
+    Callers that depend on the proposal wait for a later log position, and get the failure from that
+    wait.
+    """
     if not committed.cancelled():
         committed.exception()

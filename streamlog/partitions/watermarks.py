@@ -37,7 +37,7 @@ LINGER_S: Final = 300.0
 
 
 async def serve_watermarks(partitions: LocalPartitions, stream: ServerStream) -> None:
-    """Serve the leader's end of a watermark stream."""
+    """Answer another node's polls for the start offsets and high watermarks of partitions led here."""
     watched: dict[LocalPartition, None] = {}
     changed: dict[LocalPartition, None] = {}
 
@@ -74,7 +74,10 @@ async def serve_watermarks(partitions: LocalPartitions, stream: ServerStream) ->
 
 
 class ServingFollower:
-    """A local follower during one term, with the bounds that its leader last reported."""
+    """A local follower that serves consumers, with the start and end offsets that its leader reported.
+
+    It is valid for one Raft term.
+    """
 
     def __init__(self, partition: LocalPartition) -> None:
         self.partition = partition
@@ -85,9 +88,10 @@ class ServingFollower:
         self._due_s = 0.0
 
     def may_serve(self, offset: int) -> bool:
-        """Return whether a reader at this offset may be served here.
+        """Return whether this follower may serve a consumer at this offset.
 
-        Otherwise it must go to the leader, which alone decides what is out of range.
+        If not, the consumer must go to the leader, because only the leader may report an offset as out
+        of range.
         """
         partition = self.partition
         group = self.partition.group
@@ -104,7 +108,7 @@ class ServingFollower:
         )
 
     def is_lagging(self) -> bool:
-        """Return whether the follower still lacks records that the leader reported LAG_S_MAX ago."""
+        """Return whether this follower has failed to reach its leader's high watermark in LAG_S_MAX."""
         now_s = asyncio.get_running_loop().time()
         if self.partition.readable_end >= self._due_end:
             self._due_end = self.end
@@ -118,7 +122,10 @@ class ServingFollower:
 
 
 class WatermarkStream:
-    """Polls one node for the watermarks of the partitions that local followers serve."""
+    """Polls one other node for the high watermarks of partitions that it leads.
+
+    Local followers need those watermarks to serve consumers.
+    """
 
     def __init__(self) -> None:
         self._loop = asyncio.get_running_loop()
@@ -132,10 +139,10 @@ class WatermarkStream:
         self.is_closed = False
 
     def follow(self, partition: LocalPartition) -> tuple[ServingFollower, asyncio.Future[None]]:
-        """Return the partition's follower, and a future that is shared with other callers.
+        """Include a partition in the polls. Return its `ServingFollower`, and a future for the next poll.
 
-        When the future is done, the follower is closed or has bounds that the leader had after this
-        call.
+        When the future is done, the follower either is closed, or knows offsets that the leader had
+        after this call. Other callers share the future.
         """
         key = partition.topic_id, partition.number
         follower = self._followers.get(key)
@@ -147,7 +154,7 @@ class WatermarkStream:
         return follower, self._next_response
 
     async def run(self, channel: NetworkChannel) -> None:
-        """Poll until the node stops answering or the stream has no more readers."""
+        """Poll the leaders' node until it stops answering, or no consumer reads from these followers."""
         try:
             with suppress(CallFailed, DecodeError, TimeoutError):
                 stream = channel.stream(f"/{SERVICE}/Watermarks")

@@ -57,10 +57,10 @@ def path_of(generation: int) -> str:
 async def write(
     disk: Disk, message: storage_pb2.Checkpoint, groups: Mapping[GroupId, bytes]
 ) -> int:
-    """Write a checkpoint, remove outdated ones, and return its size in bytes. Raises OSError.
+    """Write a checkpoint file, remove outdated checkpoints, and return the new file's size in bytes.
 
-    `groups` holds serialized GroupCheckpoints. They are appended to the message without being
-    parsed, because a bytes field and a message field have the same wire format.
+    `groups` holds serialized GroupCheckpoints. They are appended to the message without being parsed,
+    because a bytes field and a message field have the same wire format. Raises OSError.
     """
     parts = [message.SerializeToString(deterministic=True)]
     for group_id in sorted(groups):
@@ -72,11 +72,11 @@ async def write(
 
 
 async def write_serialized(disk: Disk, generation: int, content: bytes) -> None:
-    """Write an already serialized checkpoint, and remove outdated ones. Raises OSError.
+    """Write an already serialized checkpoint, and remove outdated checkpoints. Raises OSError.
 
-    Recovery uses this to rewrite the checkpoint that it starts from. That file may exist only in
-    the page cache, and it must be durable before recovery removes or truncates anything because of
-    it.
+    Recovery uses this function to rewrite the checkpoint that it has loaded. The loaded file may exist
+    only in the page cache, and its content must be durable before recovery removes or truncates any
+    file.
     """
     await disk.make_directory(DIRECTORY)
     await disk.sync_directory("")

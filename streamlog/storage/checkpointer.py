@@ -44,7 +44,7 @@ class Checkpointer:
         *,
         on_failed: Callable[[StorageFailed], None],
     ) -> None:
-        """`logs` is the store's live mapping, to which the store adds and removes groups."""
+        """Create the checkpointer. It keeps `logs` by reference, and so sees groups added later."""
         self._disk = disk
         self._directory_id = directory_id
         self._journal = journal
@@ -96,7 +96,7 @@ class Checkpointer:
             await self._task
 
     def mark_changed(self, group_id: GroupId) -> None:
-        """Mark the group to be captured by the next checkpoint."""
+        """Note that the Raft group has changed, so that the next checkpoint stores its new state."""
         self._changed_groups[group_id] = None
         if self._timer is None and self._task is not None and not self._stopping:
             self._timer = asyncio.get_running_loop().call_later(
@@ -117,15 +117,15 @@ class Checkpointer:
         self._checkpoint_requested.set()
 
     def forget_group(self, group_id: GroupId) -> None:
-        """Leave a deleted group out of checkpoints."""
+        """Stop including a deleted Raft group in future checkpoints."""
         self._serialized_groups.pop(group_id, None)
         self._changed_groups.pop(group_id, None)
 
     async def take_checkpoint(self, *, clean_stop: bool = False) -> None:
         """Take a checkpoint, which is durable on return. Raises StorageFailed.
 
-        This call must not be cancelled. The groups that it was to capture would be missing from the
-        next checkpoint, and that checkpoint would make recovery skip their journal frames.
+        Never cancel this call. The node would forget which Raft groups have changed, so the next
+        checkpoint would lack their changes, and recovery would still skip their journal frames.
         """
         async with self.lock:
             try:
@@ -138,7 +138,7 @@ class Checkpointer:
                 raise failure from error
 
     async def _capture_and_write(self, *, clean_stop: bool) -> None:
-        """Capture the changed groups, write the checkpoint, and release unneeded journal files."""
+        """Fsync the changed Raft groups, write the checkpoint, and release unneeded journal files."""
         journal = self._journal
         self._bytes_since_checkpoint = 0
         if self._timer is not None:
@@ -187,7 +187,7 @@ class Checkpointer:
                 log.on_checkpointed(group)
 
     async def _capture_groups(self, group_ids: list[GroupId]) -> dict[GroupId, CapturedGroup]:
-        """Capture the groups, a few at a time."""
+        """Fsync the files of these Raft groups, a few groups at a time, and return each group's state."""
         captured: dict[GroupId, CapturedGroup] = {}
         waiting = iter(group_ids)
 

@@ -42,17 +42,17 @@ class DamagedLogRange:
 
     @property
     def offsets(self) -> dict[str, int]:
-        """The range in offsets, as log events report it."""
+        """The range's start and end, converted from log positions to offsets for use in log events."""
         return {"start": self.start >> self.slot_bits, "end": self.end >> self.slot_bits}
 
     @property
     def key(self) -> DamageKey:
-        """The key that identifies this range on the node."""
+        """The key of this range in `DamageReports.unrepaired`."""
         return self.group_id, self.start, self.of_snapshot
 
 
 class DamageReports:
-    """Holds the unrepaired damage of one node, and notifies listeners of new damage."""
+    """Lists the damaged segments and snapshots of one node until their repair, and reports new ones."""
 
     def __init__(self) -> None:
         self.unrepaired: dict[DamageKey, DamagedLogRange] = {}
@@ -66,7 +66,7 @@ class DamageReports:
         self._listeners: list[Callable[[], None]] = []
 
     def add_listener(self, listener: Callable[[], None]) -> None:
-        """Call `listener` whenever a range is reported."""
+        """Call `listener` whenever a new damaged range is reported."""
         self._listeners.append(listener)
 
     def report(self, damaged: DamagedLogRange) -> None:
@@ -90,7 +90,7 @@ class DamageReports:
     def close_report(
         self, group_id: GroupId, start: Position, *, repaired: bool, of_snapshot: bool = False
     ) -> None:
-        """Drop a range that was repaired, or is not part of the log any more."""
+        """Stop listing a range as damaged, because it was repaired or is no longer part of its log."""
         if (damaged := self.unrepaired.pop((group_id, start, of_snapshot), None)) is None:
             return
         offset = damaged.offsets["start"]

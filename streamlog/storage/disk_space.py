@@ -52,10 +52,10 @@ ResultT = TypeVar("ResultT")
 
 
 class DiskSpace:
-    """Estimates the free space and manages the reserve file.
+    """Estimates the disk's free space, and keeps a reserve file that is shrunk when the disk is full.
 
-    Other programs write to the disk too, so the free space is polled every second. Bytes appended
-    between two polls are subtracted from it.
+    Other programs write to the disk too, so the free space is polled every second. Between two polls,
+    the bytes that this node appends are subtracted from the last measurement.
     """
 
     def __init__(
@@ -66,8 +66,10 @@ class DiskSpace:
         on_full: Callable[[str], None] = lambda _: None,
         on_room: Callable[[], None] = lambda: None,
     ) -> None:
-        """`on_full` is called repeatedly, with the reason, while records are refused. `on_room` is
-        called repeatedly while they are accepted.
+        """Create the tracker. One of its two callbacks runs at every poll of the free space.
+
+        `on_full` gets a message for operators while the disk is too full for records. `on_room` is
+        called while the disk has room.
         """
         self._disk = disk
         self._reserve_bytes = reserve_bytes
@@ -83,7 +85,7 @@ class DiskSpace:
         self._is_full = False
 
     async def start(self, on_failed: Callable[[OSError], None]) -> None:
-        """Fill the reserve and start polling the free space. Raises OSError."""
+        """Allocate the reserve file, and start polling the free space. Raises OSError."""
         await self._poll_free_space()
         self._poll_task = start_background(self._poll_loop(on_failed), "free space of the disk")
 
@@ -98,7 +100,7 @@ class DiskSpace:
                 self._file = None
 
     def set_reserve_bytes(self, reserve_bytes: int) -> None:
-        """Set the target size of the reserve."""
+        """Set how much disk space the reserve file should hold back for emergencies."""
         self._reserve_bytes = reserve_bytes
 
     @property
@@ -108,7 +110,7 @@ class DiskSpace:
 
     @property
     def is_full(self) -> bool:
-        """Whether records are being refused, or were a moment ago."""
+        """Whether the disk was too full to accept records when it was last checked."""
         return self._is_full
 
     @property
@@ -127,13 +129,13 @@ class DiskSpace:
             raise DiskFull(size_bytes, max(0, free - kept))
 
     def count_appended_bytes(self, size_bytes: int) -> None:
-        """Count bytes that will be written to segments."""
+        """Subtract bytes that will be written to segment files from the estimate of the free space."""
         self._appended_bytes += size_bytes
         if self._appended_bytes >= POLL_AFTER_BYTES:
             self._early_poll_due.set()
 
     async def release_reserve(self, size_bytes: int) -> bool:
-        """Release part of the reserve for an operation that found no space.
+        """Shrink the reserve file, to free disk space for an operation that found the disk full.
 
         Return False if the reserve is exhausted.
         """
@@ -181,7 +183,7 @@ class DiskSpace:
             self._on_room()
 
     async def _resize_reserve(self, free_bytes: int) -> int:
-        """Resize the reserve towards its target, as far as space allows. Return its growth."""
+        """Resize the reserve file towards its target size, as space allows. Return the bytes added."""
         file = await self._open_reserve(create=self._reserve_bytes > 0)
         if file is None:
             return 0
@@ -231,7 +233,8 @@ class DiskSpace:
 class SpaceRetryingDisk:
     """A `replication.ports.Disk` wrapper that retries operations which fail for lack of space.
 
-    It releases part of the reserve for them, or waits until space is available.
+    Before each retry it shrinks the node's reserve file or, if that file is empty, waits for free
+    space.
     """
 
     def __init__(self, disk: Disk, space: DiskSpace) -> None:
@@ -244,9 +247,9 @@ class SpaceRetryingDisk:
         self.lock = disk.lock
 
     def stop_waiting(self) -> None:
-        """Make operations fail instead of waiting for space.
+        """Make disk operations fail instead of waiting for free space, so that the node can shut down.
 
-        This is for shutdown. The node repeats the work after its next start.
+        The node repeats the failed work after its next start.
         """
         self._may_wait = False
 
@@ -279,9 +282,10 @@ class SpaceRetryingDisk:
         *,
         waits: bool = True,
     ) -> ResultT:
-        """Run the operation, and retry it while there is no space. Raises OSError for other errors.
+        """Run a disk operation, and retry it for as long as it fails because the disk is full.
 
-        If waiting is disabled, an exhausted reserve raises OSError too.
+        Raises OSError for any other error. If waiting for space is disabled, a full disk raises OSError
+        too once the reserve file is empty.
         """
         while True:
             try:

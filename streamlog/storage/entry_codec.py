@@ -54,19 +54,25 @@ _LOG_STATE_PARSERS: Final[Mapping[int, Callable[[bytes], object]]] = {
 
 
 def topic_identity(group: GroupCreation) -> int:
-    """Return the topic id that frames carry. Logs outside topics use the Raft group's id."""
+    """Return the topic id to write into a Raft group's batches, or the group's id if it has no topic."""
     return group.topic_id if group.kind == "partition" else int(group.group_id)
 
 
 class BatchEntryCodec:
-    """Implements replication.log.EntryCodec. Use one per event loop: it owns a zstd context."""
+    """Encodes Raft entries as record batches, and decodes them. It implements `EntryCodec`.
+
+    Use one instance per event loop, because each instance owns a zstd context.
+    """
 
     def __init__(self) -> None:
         self._compressor = new_compressor()
         self._decompressor = new_decompressor()
 
     def control(self, group: GroupCreation, body: ControlBody, wall_ms: int) -> BatchDraft:
-        """Build a control entry of one offset, with `wall_ms` as its timestamp."""
+        """Build the control batch for a leader's no-op, a membership change or a move of the log's start.
+
+        The batch's timestamp is `wall_ms`.
+        """
         record = batch_pb2.ControlRecord(version=CONTROL_VERSION)
         match body:
             case LeaderNoOp():
@@ -82,7 +88,7 @@ class BatchEntryCodec:
         return _control_draft(group, record, wall_ms)
 
     def records(self, group: GroupCreation, values: Sequence[bytes], wall_ms: int) -> BatchDraft:
-        """Build one entry with a null-keyed record for each of 1 to 16,384 values."""
+        """Build one batch that holds each of the 1 to 16,384 values as a record without a key."""
         return draft_of_values(
             values,
             topic_id=topic_identity(group),
@@ -94,9 +100,10 @@ class BatchEntryCodec:
     def split(
         self, group: GroupCreation, frames: bytes
     ) -> tuple[tuple[EntryMeta, ...], tuple[bytes, ...]]:
-        """Split a run of frames, and check each one's lengths, CRC, identity and contiguity.
+        """Split concatenated frames, and return the metadata and the bytes of each frame.
 
-        Raises LogCorrupt.
+        Raises LogCorrupt if a frame has a wrong length, CRC, topic or partition, or does not begin
+        where the previous frame ends.
         """
         topic_id = topic_identity(group)
         if (codec := compiled_frames.codec) and (
@@ -208,9 +215,10 @@ def _control_draft(
 
 
 def entry_meta(group_id: GroupId, frame: bytes, header: BatchHeader) -> EntryMeta:
-    """Return the metadata that replication needs of a frame. Only control payloads are parsed.
+    """Return what Raft needs to know about a stored batch, such as its positions, term and size.
 
-    Raises LogCorrupt for an unknown version of the format or of a control record.
+    The payload is parsed only for a control batch. Raises LogCorrupt for an unknown version of the
+    batch format or of a control record.
     """
     version = header.format_and_flags & VERSION_MASK
     if not 1 <= version <= NEWEST_FORMAT_VERSION:

@@ -33,7 +33,7 @@ _MAGIC: Final = b"SLIDENT\0"
 
 
 class IdentityRefused(Exception):
-    """The data directory does not have the identity that the node expects."""
+    """The data directory cannot be used, because its node or cluster identity is wrong or unreadable."""
 
     def __init__(self, path: str, reason: str) -> None:
         self.path = path
@@ -56,7 +56,7 @@ class DataDirectoryIdentity:
 async def format_directory(
     disk: Disk, random: Random, *, cluster_id: int, node_id: NodeId, wall_ms: int
 ) -> DataDirectoryIdentity:
-    """Give an empty directory a new identity, which is durable on return.
+    """Write the cluster id, the node id and a new directory id into an empty data directory, durably.
 
     Raises IdentityRefused if the directory is not empty or the node id is out of range, or OSError.
     """
@@ -175,10 +175,9 @@ async def find_identity_damage(disk: Disk, identity: DataDirectoryIdentity) -> s
 
 
 async def mark_running(disk: Disk) -> bool:
-    """Record durably that the node is running. Raises OSError.
+    """Durably create the marker file that says that the node is running. Raises OSError.
 
-    Return True if the marker of an earlier run still existed, which means that it did not stop
-    cleanly.
+    Return True if the marker already existed, which means that the previous run did not stop cleanly.
     """
     try:
         file = await disk.open(RUNNING_PATH, create=True)

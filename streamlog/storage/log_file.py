@@ -28,7 +28,10 @@ async def write_log_file(
     content: bytes,
     prefix: bytes = b"",
 ) -> None:
-    """Replace the file at `path`, which is durable on return. Raises OSError."""
+    """Durably replace a log's snapshot or `.state` file with the log's identity and this content.
+
+    Raises OSError.
+    """
     head = _IDENTITY.pack(
         *split_128_bits(identity.cluster_id),
         identity.topic_id,
@@ -41,9 +44,10 @@ async def write_log_file(
 async def read_log_file(
     disk: Disk, path: str, magic: bytes, identity: SegmentIdentity | None
 ) -> bytes | None:
-    """Return the content after the identity, or None if the file does not exist.
+    """Return the content of a log's snapshot or `.state` file, or None if the file does not exist.
 
-    If `identity` is None, any identity is accepted. Raises DamagedFile, UnknownVersion or OSError.
+    The file must belong to the log with this `identity`, unless that is None. Raises DamagedFile,
+    UnknownVersion or OSError.
     """
     sealed = await read_sealed(disk, path, magic, LOG_FILE_VERSION)
     if sealed is None:

@@ -44,7 +44,7 @@ class UnknownVersion(DamagedFile):
 
 
 class SealedContent(NamedTuple):
-    """The format version and the content of a sealed file."""
+    """The format version and the content of a small checksummed file, as read from the disk."""
 
     version: int
     content: bytes
@@ -64,9 +64,10 @@ async def create_or_replace(disk: Disk, path: str, *, journal: bool = False) -> 
 async def write_sealed(
     disk: Disk, path: str, magic: bytes, version: int, content: bytes, prefix: bytes = b""
 ) -> None:
-    """Replace the file at `path`, which is durable on return. Raises OSError.
+    """Atomically and durably replace the file at `path` with a checksummed header and the content.
 
-    A short `prefix` precedes the content in the file, which saves copying a large content.
+    `prefix` is written just before the content, so that the caller need not copy a large content to
+    join the two. Raises OSError.
     """
     temporary = path + _TEMPORARY_SUFFIX
     file = await create_or_replace(disk, temporary)
@@ -85,7 +86,10 @@ async def write_sealed(
 async def read_sealed(
     disk: Disk, path: str, magic: bytes, version_max: int
 ) -> SealedContent | None:
-    """Read and check a file. Return None if it does not exist. Raises DamagedFile or OSError."""
+    """Read a file that `write_sealed` wrote, and verify its checksum. Return None if it does not exist.
+
+    Raises DamagedFile or OSError.
+    """
     try:
         file = await disk.open(path, writable=False)
     except FileNotFoundError:
@@ -98,7 +102,7 @@ async def read_sealed(
 
 
 def seal(magic: bytes, version: int, content: bytes) -> bytes:
-    """Return the bytes of a sealed file."""
+    """Return the content behind a header with the magic, a checksum, the version and the length."""
     return _encode_header(magic, version, content) + content
 
 
@@ -109,7 +113,10 @@ def _encode_header(magic: bytes, version: int, content: bytes, prefix: bytes = b
 
 
 def unseal(data: bytes, path: str, magic: bytes, version_max: int) -> SealedContent:
-    """Check the bytes of the sealed file at `path`. Raises DamagedFile."""
+    """Verify the header and checksum that `seal` added to `data`, and return the version and content.
+
+    Raises DamagedFile, which names `path`.
+    """
     if len(data) < _HEAD.size:
         raise DamagedFile(path, f"{len(data)} bytes, at least {_HEAD.size} expected")
     found_magic, crc, version, length = _HEAD.unpack_from(data)

@@ -25,18 +25,21 @@ _HEAD: Final = struct.Struct("<QQ")
 async def save(
     disk: Disk, path: str, identity: SegmentIdentity, through: LogPosition, data: bytes
 ) -> None:
-    """Replace the snapshot, which is durable on return. Raises OSError."""
+    """Durably replace a state machine's snapshot file with `data`, its state at the position `through`.
+
+    Raises OSError.
+    """
     await write_log_file(disk, path, _MAGIC, identity, data, _HEAD.pack(through.end, through.term))
 
 
 async def load_for_start(
     disk: Disk, path: str, identity: SegmentIdentity, start: Position, *, freed_by_snapshots: bool
 ) -> tuple[LogPosition, bytes] | None:
-    """Load the snapshot for a log that begins at `start`.
+    """Load a state machine's snapshot, and check that it covers the entries below the log's `start`.
 
-    Return None if no snapshot is needed: it is missing or unreadable and the log begins at 0, or it
-    is missing and the log is not `freed_by_snapshots`. Raises the same errors as `load`, and
-    LogCorrupt if there is a gap between the snapshot and the log.
+    Return None if no snapshot is needed. That is the case if the file is missing or unreadable and the
+    log begins at 0, or if the file is missing and the log is not `freed_by_snapshots`. Raises the same
+    errors as `load`, and LogCorrupt if there is a gap between the snapshot and the log.
     """
     try:
         loaded = await load(disk, path, identity)

@@ -52,7 +52,7 @@ def decode_log_starts(messages: Iterable[storage_pb2.LogStartAt]) -> LogStartsAt
 
 
 def pending_log_starts(log_starts: LogStartsAt, start: Position) -> LogStartsAt:
-    """Return the entries that would move the log's start beyond `start`."""
+    """Return those moves of the log's start that lie beyond `start`, and so have yet to take effect."""
     return tuple(entry for entry in log_starts if entry[1] > start)
 
 

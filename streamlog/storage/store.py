@@ -91,7 +91,10 @@ class NodeStore:
         segment_settings_of: Callable[[GroupCreation], SegmentSettings] = default_segment_settings,
         space: DiskSpace | None = None,
     ) -> None:
-        """The caller must have locked and formatted the disk. `space` must track the same disk."""
+        """Create the store, without reading anything yet.
+
+        The caller must have locked and formatted the data directory. `space` must track the same disk.
+        """
         self._disk = disk
         self.settings = settings if settings is not None else StoreSettings()
         self.segment_logs = SegmentLogFactory(
@@ -269,12 +272,12 @@ class NodeStore:
 
     @property
     def unwritten_bytes(self) -> int:
-        """Appended bytes that are journalled and not yet in their segment files."""
+        """The number of appended bytes, over all logs, that are not yet written to segment files."""
         return self._unwritten_bytes
 
     @property
     def damage(self) -> DamageReports:
-        """The ranges that could not be read and are not repaired yet."""
+        """The segments and snapshots that could not be read and are not repaired yet."""
         return self.segment_logs.resources.damage
 
     @property
@@ -303,7 +306,7 @@ class NodeStore:
         self.purger.request_purge(topic_id)
 
     def logs_of(self, topic_id: int) -> list[GroupLog]:
-        """Return a topic's logs, including those that are being created or no longer run."""
+        """Return a topic's logs on this node, even those still being created or no longer running."""
         return [log for log in self._all_logs.values() if log.creation.topic_id == topic_id]
 
     @property
@@ -312,13 +315,16 @@ class NodeStore:
         return bool(self._deletions)
 
     async def has_other_copies(self, log: GroupLog) -> bool:
-        """Return whether an install is staging a copy of the log, or has yet to remove the old one."""
+        """Return whether a second copy of the log is on the disk because of a snapshot install.
+
+        That is either the copy that is being received, or the replaced log that is not removed yet.
+        """
         generation = log.generation
         names = await self._disk.list_directory(group_directory(log.creation.group_id))
         return bool(names_of_other_copies(names, generation))
 
     async def unknown_log_directories(self) -> list[str]:
-        """Return the `unknown_directories` that are named like a group's, and still hold files."""
+        """Return the non-empty directories that look like a Raft group's, but match no known group."""
         found = []
         for path in self.unknown_directories:
             with contextlib.suppress(NotADirectoryError):
@@ -332,9 +338,9 @@ class NodeStore:
     def check_capacity(self, size_bytes: int, *, essential: bool) -> None:
         """Raise DiskFull, Overloaded or StorageFailed if `size_bytes` of data cannot be accepted.
 
-        Call this before an entry gets its position in a log, because it cannot be refused
-        afterwards. Votes, truncations, control entries and deletions bypass this check. The
-        reserves exist for them.
+        Call this before an entry gets its position in a log, because the entry cannot be refused
+        afterwards. Votes, truncations, control entries and deletions bypass this check, and use the
+        space that is reserved on the disk and in the journal.
         """
         if self._failure is not None:
             raise self._failure
@@ -357,16 +363,16 @@ class NodeStore:
             raise Overloaded("journal (bytes)", journal.live_bytes, journal_bytes_max)
 
     def count_appended_bytes(self, size_bytes: int) -> None:
-        """Count bytes that were appended."""
+        """Add newly appended bytes to the store's total and to its estimate of disk usage."""
         self.appended_bytes += size_bytes
         self.space.count_appended_bytes(size_bytes)
 
     def mark_changed(self, group_id: GroupId) -> None:
-        """Mark the group to be captured by the next checkpoint."""
+        """Note that the Raft group has changed, so that the next checkpoint stores its new state."""
         self._checkpointer.mark_changed(group_id)
 
     def on_write_durable(self, group_id: GroupId, sequence: WriteSequence) -> None:
-        """Report a durable write to the listener when the flush is done."""
+        """Note that a write is durable. The `LogListener` is notified when the journal flush ends."""
         self._completed_writes[group_id] = sequence
 
     def set_unwritten_bytes(self, group_id: GroupId, pending_bytes: int) -> None:
@@ -390,7 +396,7 @@ class NodeStore:
                 excess -= size
 
     def count_direct_append(self, size_bytes: int) -> None:
-        """Count a large append that went straight to its segment."""
+        """Count the bytes of a large append that bypassed the journal for its segment file."""
         self._direct_bytes += size_bytes
         self._checkpointer.count_written_bytes(size_bytes)
 
@@ -515,7 +521,10 @@ class NodeStore:
                 self._on_deletion_ended(group_id, done)
 
     async def _remove_install_leftovers(self, log: GroupLog) -> None:
-        """Remove the leftovers of an interrupted install. The journal proves which copy is valid."""
+        """Remove the copies of a log that an interrupted snapshot install left, and keep the valid one.
+
+        The journal says which copy is valid.
+        """
         directory = group_directory(log.creation.group_id)
         names = await self._disk.list_directory(directory)
         for name in names_of_other_copies(names, log.generation):

@@ -40,5 +40,8 @@ class StoreSettings:
 
     @property
     def direct_bytes_effective(self) -> int:
-        """`direct_bytes`, capped at a quarter of the largest journal frame."""
+        """The size from which an append bypasses the journal and goes straight to its segment file.
+
+        It is `direct_bytes`, capped at a quarter of the largest journal frame.
+        """
         return min(self.direct_bytes, self.journal.frame_bytes_max // 4)

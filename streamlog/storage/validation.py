@@ -68,15 +68,15 @@ class BatchValidator:
         from_record_service: bool = False,
         allowed_flags: int = 0,
     ) -> BatchDraft:
-        """Validate the batch and return it as the draft of a frame of this topic.
+        """Validate a producer's batch, and return it as a `BatchDraft` for appending to this topic.
 
-        `from_record_service` means that a node built the batch from records it had parsed, so
-        it is not decompressed and parsed again. `allowed_flags` are accepted although producers
-        may not normally set them.
+        `from_record_service` means that a node built the batch from records that it had already parsed,
+        so the batch is not decompressed and parsed again. `allowed_flags` are batch flags to accept
+        although producers may not normally set them.
 
         Raises StreamlogError with BATCH_TOO_LARGE (the payload exceeds `max_batch_bytes`),
-        CORRUPT_BATCH (wrong checksum), or INVALID_BATCH (anything else; the message names the value
-        and its range).
+        CORRUPT_BATCH (wrong checksum), or INVALID_BATCH (anything else; the message names the value and
+        its range).
         """
         payload = batch.payload
         check_size(payload, max_batch_bytes)

@@ -44,15 +44,20 @@ OBJECTS_MAX: Final = 250_000
 
 
 class TierChange:
-    """One attempt to upload, erase or drop objects of a partition's tier, and to replace its catalog.
+    """One attempt of a leader to upload, rewrite or drop a partition's objects in the object store.
 
-    Methods raise StoreFailed, ReplicationError or StreamlogError.
+    The attempt ends by committing a new list of the objects (the catalog). Methods raise StoreFailed,
+    ReplicationError or StreamlogError.
     """
 
     def __init__(
         self, partition: LocalPartition, folder: TierFolder, worker: ComputeWorker, attempt: int
     ) -> None:
-        """The replica must be an established leader, and its newest tier must be committed."""
+        """Prepare a change, without any I/O.
+
+        The replica must be an established leader, and the previous change of its objects must be
+        committed.
+        """
         self._partition = partition
         self._folder = folder
         self._worker = worker
@@ -75,7 +80,10 @@ class TierChange:
         """Whether the change drops objects that `delete_dropped` does not delete."""
 
     async def open(self) -> None:
-        """Load the catalog, or rebuild it if it is lost, and drop the objects below the start."""
+        """Load the partition's list of objects, and drop those whose records have all been deleted.
+
+        If the list (the catalog) is lost, it is rebuilt from the objects.
+        """
         if (old := self._previous_order.tier) is None:
             await self._folder.write_marker()
             return
@@ -92,7 +100,10 @@ class TierChange:
         self.catalog = catalog.entries_between(expired, len(catalog))
 
     async def upload(self, due: Sequence[DueSegment]) -> None:
-        """Upload the first records of these segments, in which no transaction may be open."""
+        """Upload these segments to the object store, oldest first, up to OBJECTS_PER_CHANGE_MAX objects.
+
+        The segments must not contain an open transaction.
+        """
         creation = self._partition.creation
         entries = list[TierCatalogEntry]()
         offset = max(self._tier.end, self._start)
@@ -126,9 +137,10 @@ class TierChange:
         self._tier = replace(self._tier, end=offset, holes_end=holes_end)
 
     async def erase(self) -> int:
-        """Apply the committed erasures to the next objects, and return the number of bytes read.
+        """Rewrite the next few objects without the records of erased keys. Return the bytes read.
 
-        A pass over all objects takes many changes. Erasures that arrive during it wait for the next.
+        Going through all objects takes many changes. Keys whose erasure is ordered meanwhile wait for
+        the next pass through the objects.
         """
         tier = self._tier
         catalog = self.catalog
@@ -159,7 +171,7 @@ class TierChange:
         return read_bytes
 
     async def commit(self) -> None:
-        """Write the new catalog, and commit a cleaning order that names it."""
+        """Write the new list of objects (the catalog), and commit a Raft entry that makes it current."""
         tier = await self._worker.run(self._tier_with_totals)
         content = await self._worker.run(partial(self.catalog.encode, self.stamp))
         await self._folder.put(formats.catalog_name(self.stamp), content)
@@ -171,14 +183,15 @@ class TierChange:
         await self._partition.orders.issue_order(plan)
 
     async def delete_dropped(self) -> None:
-        """Delete the old catalog and the objects that the committed change has dropped."""
+        """Delete the previous catalog, and the objects that the committed catalog no longer lists."""
         for name in self._dropped_names:
             await self._folder.delete(name)
 
     def _check_current(self) -> None:
-        """Raise NotLeader if the change can no longer be committed.
+        """Raise NotLeader if leadership, the tier or the compaction has changed since this change began.
 
-        A compaction that was ordered meanwhile could remove the tombstone of an uploaded record.
+        Compaction matters because it could remove the tombstone for a record that this change has
+        uploaded.
         """
         group = self._partition.group
         last = self._records.last_order
@@ -204,9 +217,10 @@ class TierChange:
         )
 
     async def _read_object_blocks(self, offset: Offset, end: Position) -> list[bytes]:
-        """Return the blocks of one object, without aborted or erased records.
+        """Read the local records from `offset` on for one new object, without aborted or erased ones.
 
-        If the cleaner has merged a batch across the offset, only its remainder is taken.
+        Return them as blocks of frames. If the cleaner has merged earlier records into the first batch,
+        those are left out.
         """
         records = self._records
         creation = self._partition.creation
@@ -234,7 +248,10 @@ class TierChange:
     async def _upload_object(
         self, entry: TierCatalogEntry, frames: list[bytes]
     ) -> TierCatalogEntry:
-        """Write an object. This empties `frames`, to free their memory before the wait."""
+        """Upload `frames` as one object, and return its catalog entry.
+
+        The list `frames` is emptied, to free its memory before the wait for the upload.
+        """
         entry, content = await self._worker.run(partial(formats.encode_object, entry, frames))
         frames.clear()
         self._check_current()
@@ -242,9 +259,10 @@ class TierChange:
         return entry
 
     async def _rebuild_catalog(self) -> TierCatalog:
-        """Rebuild a lost catalog from the objects, from the tier's end back to the partition's start.
+        """Rebuild a lost catalog by reading the objects' indexes, from the newest records to the oldest.
 
-        A forced recovery needs this, because a survivor may know only a catalog that was replaced.
+        A forced recovery needs this, because the surviving replica may know only a catalog that has
+        since been replaced and deleted.
         """
         by_end = await self._worker.run(
             partial(_names_by_end_offset, await self._folder.list_object_sizes())

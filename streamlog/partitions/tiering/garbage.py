@@ -21,10 +21,12 @@ SWEEP_INTERVAL_MS: Final = 3_600_000
 def find_garbage_names(
     sizes: Mapping[str, int], catalog: TierCatalog, stamp: TierStamp, decided: tuple[int, int]
 ) -> list[str]:
-    """Return the names in a folder that are garbage.
+    """Return the names of a partition's objects that no present or future catalog can list.
 
-    `stamp` names the committed `catalog`. `decided` is a term and a serial number up to which every
-    change had been committed or had failed for good when that catalog was the current one.
+    `sizes` has the names of all objects, and `stamp` identifies the committed `catalog`. `decided` is a
+    (term, serial number) up to which every change of the objects had committed or failed for good while
+    that catalog was current. The objects of later changes are kept, because those changes may still
+    commit.
     """
     listed = {catalog_name(stamp), *(entry.name for entry in catalog)}
     others = ((name, parse_name(name)) for name in sizes if name not in listed)
@@ -33,7 +35,7 @@ def find_garbage_names(
 
 
 def describe_lost_objects(sizes: Mapping[str, int], catalog: TierCatalog, location: str) -> str:
-    """Describe the listed objects that are missing or have the wrong size, or return ""."""
+    """Return a message about the catalog's objects that are missing or have the wrong size, or ""."""
     if not (lost := [each for each in catalog if sizes.get(each.name) != each.size_bytes]):
         return ""
     more = f", and so are {len(lost) - 1:,} earlier objects" if len(lost) > 1 else ""
@@ -54,7 +56,7 @@ class DeletedTopicSweeper:
         """When each folder was emptied. Its marker stays for a second sweep, which finds late writes."""
 
     async def sweep_if_due(self, state: MetadataState, now_ms: float) -> None:
-        """Empty the folders of deleted topics, if a topic was deleted or a sweep is due.
+        """Delete the objects of all deleted topics, after a topic's deletion or else once an hour.
 
         Raises StoreFailed.
         """

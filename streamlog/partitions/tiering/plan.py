@@ -36,7 +36,7 @@ def local_policy(config: TopicConfig, *, is_time_certain: bool) -> RetentionPoli
 def due_segments(
     extents: Sequence[SegmentExtent], config: TopicConfig, now_ms: int, *, is_time_certain: bool
 ) -> list[DueSegment]:
-    """Return the local files that are beyond the local retention, oldest first."""
+    """Return the segments that exceed the local retention and should be uploaded, oldest first."""
     end = first_retained_offset(
         extents, 0, local_policy(config, is_time_certain=is_time_certain), now_ms
     )
@@ -56,10 +56,11 @@ def due_segments(
 def remote_extents(
     tier: Tier, oldest: TierCatalog, start: Offset, creation: GroupCreation, now_ms: int
 ) -> list[SegmentExtent]:
-    """Describe the retained part of a tier as if its objects were segments.
+    """Describe a partition's objects in the object store as if they were segments, for retention.
 
-    `oldest` has the first entries of its catalog, or none. All other objects count as one segment,
-    so retention never waits for the store, and deletes nothing early while that is away.
+    `oldest` holds the first entries of the partition's catalog, if they are cached. All other objects
+    count as one segment. Retention therefore never waits for the object store, and deletes nothing too
+    early while the store is unreachable.
     """
     extents = []
     rest_bytes = tier.size_bytes

@@ -72,16 +72,20 @@ class TieringResources:
 
 
 class OldestTierObjects(NamedTuple):
-    """The first entries of a tier's catalog, which retention needs, and that catalog's stamp."""
+    """A cached list of a partition's oldest objects in the object store, which retention checks.
+
+    `stamp` identifies the catalog from which the entries were taken.
+    """
 
     stamp: TierStamp | None
     entries: TierCatalog
 
 
 class TieredReplica:
-    """Uploads, erases, sweeps and frees the disk for one replica of a tiered partition.
+    """Does the tiered storage work for one replica of a partition.
 
-    Times are monotonic milliseconds.
+    It uploads segments, erases keys from objects, deletes unused objects, and drops local copies of
+    uploaded records. Times are monotonic milliseconds.
     """
 
     def __init__(self, partition: LocalPartition, shared: TieringResources) -> None:
@@ -112,7 +116,10 @@ class TieredReplica:
         self._held_since_ms: float | None = None
 
     async def do_next_work(self, topic: Topic) -> bool:
-        """Do the next piece of each kind of work, and return whether the tier has changed."""
+        """Run one round of garbage collection, upload, key erasure and freeing of the local disk.
+
+        Return whether a change to the partition's objects was committed meanwhile.
+        """
         before = self._committed_order.tier
         self._failures = []
         self.is_unfinished = False
@@ -154,14 +161,17 @@ class TieredReplica:
 
     @property
     def _may_change_tier(self) -> bool:
-        """Whether this replica may begin a change."""
+        """Whether this replica is an established leader whose last change of the objects is committed."""
         is_leader = self.partition.is_leader and self._group.is_established_leader
         return is_leader and self._committed_order.tier == self._log.records.last_order.tier
 
     # Changing the tier.
 
     async def _upload_or_expire(self, config: TopicConfig) -> None:
-        """Create the tier, add the segments that are due, or drop the expired objects."""
+        """Upload the segments that are due, and drop the expired objects, if this replica leads.
+
+        If tiered storage was just enabled, this only creates the partition's empty catalog.
+        """
         due = await self._find_due_segments(config)
         oldest = self.oldest_objects.entries
         if not self.due_bytes:
@@ -216,7 +226,7 @@ class TieredReplica:
                 await self._commit_change(change)
 
     async def _begin_change(self) -> TierChange | None:
-        """Begin a change, unless the leadership was lost while the replica waited for its turn."""
+        """Return an opened `TierChange`, or None if this replica has lost its leadership meanwhile."""
         shared = self._resources
         if not self._may_change_tier or self._group.term != self._term:
             return None
@@ -241,7 +251,10 @@ class TieredReplica:
     # Deleting.
 
     async def _sweep_garbage(self) -> None:
-        """Compare the folder with the committed catalog, and delete the garbage."""
+        """Delete the partition's objects that its committed catalog does not list, if a sweep is due.
+
+        This also detects objects that the catalog lists, but that are missing.
+        """
         tier = self._committed_order.tier
         leads = self._may_change_tier
         run = self._resources.store.worker.run
@@ -283,7 +296,7 @@ class TieredReplica:
         self._swept_term, self._swept_ms = term, self._now_ms()
 
     async def _release_local_copies(self) -> None:
-        """Drop the local copies of the records that the committed tier has."""
+        """Drop the local copies of the records whose upload to the object store is committed."""
         order = self._committed_order
         records = self._log.records
         if (tier := order.tier) is None:
@@ -302,7 +315,11 @@ class TieredReplica:
             self.is_unfinished |= records.released_below < tier.end
 
     def _unneeded_below(self, end: Offset) -> Offset:
-        """Return `end`, or a lower offset from which a follower is still being sent entries."""
+        """Return the offset, at most `end`, below which no follower needs this leader's local entries.
+
+        A lagging follower holds the offset back for at most FOLLOWER_WAIT_MS. The result is 0 while a
+        snapshot install is sending the history.
+        """
         log = self._log
         offset_at = self.partition.creation.offset_at
         if log.records.history.outgoing_copies:

@@ -90,7 +90,7 @@ class TieringScheduler:
         self._full_rounds = 0
 
     def start(self) -> None:
-        """Start the background work, if the node has a store."""
+        """Start the background work of tiered storage, if the node has an object store."""
         if self._resources.store.location:
             rounds = run_periodically(
                 self._schedule_replicas,
@@ -103,7 +103,10 @@ class TieringScheduler:
             )
 
     def extents(self, group: ReplicatedGroup, now_ms: int) -> list[SegmentExtent]:
-        """Describe the objects that come before `StoredRecords.extents`, without asking the store."""
+        """Describe a partition's objects in the object store for retention, from cached data only.
+
+        They precede the local files, which `StoredRecords.extents` describes.
+        """
         if (tier := _tier_of(group)) is None:
             return []
         replica = self._replica(group.creation.group_id)
@@ -113,10 +116,11 @@ class TieringScheduler:
         return remote_extents(tier, oldest, start_offset(group), group.creation, now_ms)
 
     def has_erased(self, log: GroupLog, position: Position) -> bool:
-        """Return whether the store has no record left that the order at `position` erases.
+        """Return whether the records that the order at `position` erases are gone from the object store.
 
-        Each replica makes sure by a sweep of its own. That sweep follows any upload that the replica
-        began as a leader, even one that it finished after it was deposed.
+        Each replica makes sure of that by deleting the partition's unlisted objects itself. It does so
+        only after any upload that it began as a leader has ended, even if it was deposed during the
+        upload.
         """
         tier = log.records.last_order.tier
         replica = self._replica(log.creation.group_id)
@@ -125,7 +129,10 @@ class TieringScheduler:
         return replica is not None and replica.purged_through >= position
 
     def request_erasure_sweep(self, log: GroupLog, position: Position) -> asyncio.Task[None] | None:
-        """Request the sweep for `has_erased` if nothing else is missing, and return its task."""
+        """Start deleting the old objects that may still hold erased records, and return the task.
+
+        Return None unless that deletion is the only step left before `has_erased` is true.
+        """
         if (scheduled := self._scheduled.get(log.creation.group_id)) is None:
             return None
         replica = scheduled.replica

@@ -43,7 +43,10 @@ FILE_BYTES_MAX: Final = 1 << 30
 
 @dataclass(frozen=True, slots=True)
 class CleaningSettings:
-    """The settings of one pass. They affect how records are stored, but not which ones survive."""
+    """The settings of one run of the log cleaner.
+
+    They affect how the surviving records are stored, but not which records survive.
+    """
 
     file_bytes: int
     file_age_ms: int | None
@@ -58,7 +61,7 @@ class CleaningSettings:
 
 
 class CleaningPacer(Protocol):
-    """Limits the rate of a cleaning pass."""
+    """A callback that pauses the log cleaner, so that the cleaner keeps to its rate limit."""
 
     async def __call__(self, size_bytes: int, /, *, is_read: bool = True) -> None:
         """Count `size_bytes` of work against the rate limit, and pause if necessary.
@@ -68,7 +71,7 @@ class CleaningPacer(Protocol):
 
 
 class _SourceFile(NamedTuple):
-    """A file of the history, or the part of a segment that is to be cleaned."""
+    """One input of a cleaning pass: a history file, or the uncleaned part of a segment."""
 
     base: Offset
     end: Offset
@@ -79,12 +82,12 @@ class _SourceFile(NamedTuple):
 
 
 def is_cleaning_due(records: StoredRecords, order: CleaningOrder) -> bool:
-    """Return whether the cleaning order requires a cleaning pass on this replica."""
+    """Return whether this replica has yet to rewrite or compact any records that the order covers."""
     return records.cleaned_end < order.rewrite_below or is_compaction_due(records, order)
 
 
 def is_compaction_due(records: StoredRecords, order: CleaningOrder) -> bool:
-    """Return whether this replica has yet to remove old values or tombstones for the order."""
+    """Return whether this replica has yet to remove old values or tombstones that the order covers."""
     history = records.history
     tombstone = history.first_tombstone
     return max(history.manifest.compacted_below, order.start) < order.compact_below or (
@@ -93,9 +96,11 @@ def is_compaction_due(records: StoredRecords, order: CleaningOrder) -> bool:
 
 
 async def drop_deleted_files(records: StoredRecords, order: CleaningOrder) -> None:
-    """Remove the history's files that are deleted or in the tier, or that nothing lists.
+    """Remove the history files that are no longer needed from the disk.
 
-    Raises LogCorrupt if records are lost, because the unlisted files may then be their last trace.
+    A file is not needed if all its records are deleted or in the object store, or if the manifest does
+    not list it. Raises LogCorrupt if the replica has lost records, because an unlisted file may then
+    hold their only copy.
     """
     records.check_no_gap()
     history = records.history
@@ -113,7 +118,10 @@ async def drop_deleted_files(records: StoredRecords, order: CleaningOrder) -> No
 
 
 class CleaningPass:
-    """One cleaning pass over one replica's records. Only one may run for a replica at a time."""
+    """One run of the log cleaner, which rewrites a replica's old records without the removed ones.
+
+    Only one pass may run for a replica at a time.
+    """
 
     def __init__(
         self,
@@ -124,10 +132,10 @@ class CleaningPass:
         pace: CleaningPacer,
         transactions: LogTransactions | None,
     ) -> None:
-        """`order` is committed, and a checkpoint covers the log up to its `rewrite_below`.
+        """Prepare the pass. `order` must be committed, and a checkpoint must cover its `rewrite_below`.
 
-        `transactions` has none open below that position. The pass does not see aborted records, so
-        they replace no others, and never reach the history.
+        No transaction in `transactions` may be open below that position. The pass skips the records of
+        aborted transactions, so those records never replace older values and never reach the history.
         """
         self._records = records
         self._history = records.history
@@ -144,7 +152,7 @@ class CleaningPass:
         """The number of records that the pass has removed so far."""
 
     async def run(self) -> None:
-        """Run the pass.
+        """Copy the surviving records that the cleaning order covers into new history files.
 
         Raises DiskFull, LogCorrupt, MalformedPayload, HistoryClosed or StorageFailed, and
         OffsetOutOfRange if the records are deleted meanwhile. A later pass continues the work.
@@ -190,7 +198,7 @@ class CleaningPass:
         return keys, min(offset, end)
 
     async def _list_sources(self, end: Offset) -> list[_SourceFile]:
-        """Return the history's files, followed by the segments' uncleaned ranges below `end`."""
+        """Return the files to clean: the history's, then the segments' uncleaned parts below `end`."""
         sources = []
         for file in self._retained_files:
             info = file.info
@@ -209,7 +217,7 @@ class CleaningPass:
 
     @property
     def _retained_files(self) -> list[HistoryFile]:
-        """The history's files, without any that moved to the tier just before the pass began."""
+        """The history's files, except those whose records are all deleted or in the object store."""
         return [file for file in self._history.files if file.info.end > self._start]
 
     @property
@@ -241,7 +249,10 @@ class CleaningPass:
     async def _is_unchanged(
         self, group: Sequence[_SourceFile], rules: Rules, mapped: Offset
     ) -> bool:
-        """Return whether `group` is a single history file from which no record would be removed."""
+        """Return whether cleaning would leave these files as they are.
+
+        That is true only for a single history file from which no record would be removed.
+        """
         offset, end, *_, file = group[0]
         if len(group) > 1 or file is None:
             return False
@@ -259,7 +270,7 @@ class CleaningPass:
     async def _rewrite_sources(
         self, group: Sequence[_SourceFile], rules: Rules
     ) -> list[HistoryFile]:
-        """Write the sources' surviving records to a new file, or to several if they have grown."""
+        """Write the surviving records of these files to one or more new history files."""
         files: list[HistoryFile] = []
         offset = max(group[0].base, self._start)
         end = group[-1].end

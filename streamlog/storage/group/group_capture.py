@@ -44,7 +44,7 @@ class CapturedGroup:
 
 
 class GroupCapture:
-    """Follows one Raft group's writes, so that it can capture a consistent state."""
+    """Tracks one Raft group's writes, so that its checkpointed state matches its fsynced files."""
 
     def __init__(
         self,
@@ -56,7 +56,7 @@ class GroupCapture:
         start: LogStartMover,
         state: Callable[[], RaftGroupState],
     ) -> None:
-        """`base_lsn` covers the state that the group began with."""
+        """Create the tracker. The group's initial state includes the journal up to `base_lsn`."""
         self._creation = creation
         self._base_lsn = base_lsn
         self._files = files
@@ -75,11 +75,14 @@ class GroupCapture:
         self._last_write = write
 
     def on_truncated(self) -> None:
-        """Make a capture that is in progress start over."""
+        """Note that the log was truncated, which makes a running `capture` call start over."""
         self._truncations += 1
 
     async def capture(self) -> CapturedGroup:
-        """Fsync the files and return the state that a checkpoint may store. Raises StorageFailed."""
+        """Fsync the Raft group's segment files, and return the matching state for a checkpoint.
+
+        Raises StorageFailed.
+        """
         while (captured := await self._files.run_exclusively(self._checkpoint_files)) is None:
             pass
         await self._queue.wait_until_durable(self._queue.last_index)
@@ -93,9 +96,9 @@ class GroupCapture:
         return CapturedGroup(lsn, end, message.SerializeToString(deterministic=True))
 
     async def _checkpoint_files(self) -> tuple[SegmentCheckpoint | None, GroupWrite] | None:
-        """Fsync the files, and return their durable end and the write that produced it.
+        """Fsync the segment files. Return the durable end of the log, and the write that ended there.
 
-        Return None if a truncation happened meanwhile.
+        Return None if the log was truncated during the fsync.
         """
         first = self._last_write
         if first.lsn:

@@ -41,7 +41,7 @@ node stops. Until then, appended entries stay in the journal, and no checkpoint 
 
 @dataclass(frozen=True, slots=True)
 class _QueuedJob:
-    """A queued job, and the future for its result."""
+    """A job that waits for exclusive use of a log's files, and the future for the job's result."""
 
     job: Callable[[], Awaitable[object]]
     before_cut: bool
@@ -49,7 +49,7 @@ class _QueuedJob:
 
 
 class LogHost(Protocol):
-    """The services that the store provides to its logs."""
+    """The services of the node's store that each `GroupLog` uses, such as the journal and checkpoints."""
 
     @property
     def journal(self) -> Journal: ...
@@ -71,23 +71,23 @@ class LogHost(Protocol):
         ...
 
     def count_appended_bytes(self, size_bytes: int) -> None:
-        """Count bytes that were appended."""
+        """Add newly appended bytes to the store's total and to its estimate of disk usage."""
         ...
 
     def mark_changed(self, group_id: GroupId) -> None:
-        """Mark the group to be captured by the next checkpoint."""
+        """Note that the Raft group has changed, so that the next checkpoint stores its new state."""
         ...
 
     def on_write_durable(self, group_id: GroupId, sequence: WriteSequence) -> None:
-        """Report a durable write to the listener when the flush is done."""
+        """Note that a write is durable. The `LogListener` is notified when the journal flush ends."""
         ...
 
     def set_unwritten_bytes(self, group_id: GroupId, pending_bytes: int) -> None:
-        """Note how many appended bytes of the group are not in its files yet."""
+        """Record how many of the Raft group's appended bytes are not yet written to its segment files."""
         ...
 
     def count_direct_append(self, size_bytes: int) -> None:
-        """Count a large append that went straight to its segment."""
+        """Count the bytes of a large append that bypassed the journal for its segment file."""
         ...
 
     async def checkpoint_now(self) -> None:
@@ -95,11 +95,11 @@ class LogHost(Protocol):
         ...
 
     def request_journal_purge(self, topic_id: int) -> None:
-        """Remove the frames that were journalled so far from the journal's files, soon."""
+        """Schedule the erasure of the journal's present contents, which may hold deleted records."""
         ...
 
     def spawn(self, work: Coroutine[None, None, None], name: str) -> asyncio.Task[None]:
-        """Run as a task that the store owns and awaits."""
+        """Run `work` as a background task that the store owns and awaits."""
         ...
 
     def fail(self, error: StorageFailed) -> None:
@@ -108,7 +108,7 @@ class LogHost(Protocol):
 
 
 class GroupFiles:
-    """Owns the segment log of one Raft group, and serializes the work on it."""
+    """Runs the writes, truncations and other jobs on one Raft group's segment files, one at a time."""
 
     def __init__(
         self,
@@ -135,7 +135,7 @@ class GroupFiles:
         self._failure: StorageFailed | None = None
 
     def on_appended(self) -> None:
-        """Note an append, and start writing if enough bytes are pending."""
+        """Report the log's unwritten bytes to the store, and start writing them if there are enough."""
         assert self.segments is not None
         pending = self.segments.tail.pending_bytes
         self._host.set_unwritten_bytes(self._group_id, pending)
@@ -143,12 +143,15 @@ class GroupFiles:
             self.start_work_if_needed()
 
     def write_soon(self) -> None:
-        """Start writing the pending frames, however few there are."""
+        """Start writing the unwritten frames to the segment files, however few there are."""
         self._is_write_requested = True
         self.start_work_if_needed()
 
     def pause_for_truncation(self) -> Callable[[], None]:
-        """Suspend file work for a truncation. Return the callback to call when it is durable."""
+        """Pause all work on the segment files until a log truncation is durable in the journal.
+
+        Return the callback that resumes the work.
+        """
         self._pending_truncations += 1
         return self._on_truncation_durable
 
@@ -167,10 +170,11 @@ class GroupFiles:
     async def run_exclusively(
         self, job: Callable[[], Awaitable[ResultT]], *, before_cut: bool = False
     ) -> ResultT:
-        """Run a job with exclusive use of the files, and return its result.
+        """Run a job while nothing else uses the segment files, and return the job's result.
 
-        With `before_cut`, the job also runs while the files need a cut that is failing. The job
-        runs even if the caller is cancelled. Raises StorageFailed, or whatever the job raises.
+        Jobs normally wait until a log truncation has been applied to the files. With `before_cut`, the
+        job also runs while damage prevents that. The job runs even if the caller is cancelled. Raises
+        StorageFailed, or whatever the job raises.
         """
         if self._failure is not None:
             raise self._failure
@@ -235,9 +239,9 @@ class GroupFiles:
         self._host.set_unwritten_bytes(self._group_id, segments.pending_bytes)
 
     async def _cut_or_repair_files(self, segments: SegmentLog) -> None:
-        """Cut the files or, if they are damaged, run a job that may repair them.
+        """Apply log truncations to the segment files or, if damage prevents that, run a repair job.
 
-        Raises LogCorrupt if no such job arrives in time.
+        Raises LogCorrupt if no repair job arrives in time.
         """
         try:
             await segments.cut_files()
@@ -254,7 +258,10 @@ class GroupFiles:
             self._cut_failed_s = None
 
     async def _wait_for_repair_job(self, deadline_s: float) -> _QueuedJob | None:
-        """Wait for a job that may run before the file cut. Return None on timeout or disk failure."""
+        """Wait for a job that may repair the damaged files, which is one queued with `before_cut`.
+
+        Return None at the deadline or after a disk failure.
+        """
         while self._failure is None:
             allowed_jobs = (
                 []

@@ -78,7 +78,11 @@ EMPTY_LOG = LogPosition(Term(0), Position(0))
 
 
 class GroupLog:
-    """Implements replication.log.ReplicaLog, plus the lookups that the broker needs."""
+    """The stored log of one Raft group on this node.
+
+    It implements `replication.log.ReplicaLog`, and adds lookups for partitions, such as sequence
+    checks.
+    """
 
     def __init__(
         self,
@@ -89,7 +93,10 @@ class GroupLog:
         *,
         lsn: int,
     ) -> None:
-        """`state` and `segments` are newly created, recovered or installed. `lsn` covers them."""
+        """Build the log from a state and segments that were just created, recovered or installed.
+
+        `lsn` is the last journal LSN whose changes they include.
+        """
         self._creation = creation
         self._host = host
         self._generation = state.generation
@@ -180,9 +187,9 @@ class GroupLog:
         return await self.segment_log.read(start, end, max_bytes)
 
     async def read_file(self, start: Position, end: Position, max_bytes: int) -> bytes:
-        """Read like `read`, but only from the files. Scrubbing uses this.
+        """Read frames like `read`, but always from the segment files, so that scrubbing checks the disk.
 
-        The result is empty from the first frame that has not been written yet.
+        The result stops before the first frame that is not yet written to a file.
         """
         return await self.segment_log.read_file(start, end, max_bytes)
 
@@ -193,14 +200,20 @@ class GroupLog:
 
     @property
     def segment_log(self) -> SegmentLog:
-        """The segment log. Raises LogCorrupt while the replica waits for a snapshot install."""
+        """The `SegmentLog` that stores the entries.
+
+        Raises LogCorrupt while the replica has no log and waits for a snapshot install.
+        """
         if self._segments is None:
             raise self._missing_log_error()
         return self._segments
 
     @property
     def records(self) -> StoredRecords:
-        """The records. Raises LogCorrupt while the replica waits for a snapshot install."""
+        """The partition's records, whether they are in the object store, the history or the Raft log.
+
+        Raises LogCorrupt while the replica has no log and waits for a snapshot install.
+        """
         if self._records is None:
             raise self._missing_log_error()
         return self._records
@@ -216,16 +229,16 @@ class GroupLog:
         return self.segment_log.state.data_end
 
     def data_end_before_nowait(self, offset: Position) -> int | None:
-        """Return `data_end` of the prefix up to a batch boundary, or None if that needs a read."""
+        """Return the same as `data_end_before`, or None if that would need a read from the disk."""
         log = self.segment_log
         if log.state.exact and log.state.data_end <= self._creation.offset_at(offset):
             return log.state.data_end
         return log.tail.data_end_before(offset)
 
     async def data_end_before(self, offset: Position) -> int:
-        """Return `data_end` of the prefix up to a batch boundary, reading the files if necessary.
+        """Return the offset after the last data record below `offset`, which must be a batch boundary.
 
-        Raises LogCorrupt, OffsetOutOfRange or OSError.
+        This reads the segment files if necessary. Raises LogCorrupt, OffsetOutOfRange or OSError.
         """
         state, _ = await self.segment_log.state_at(offset)
         return state.data_end
@@ -280,7 +293,7 @@ class GroupLog:
     def _append_run(
         self, write: WriteSequence | None, frames: Sequence[bytes], entries: Sequence[EntryMeta]
     ) -> None:
-        """Append entries that all go to one segment, and submit their write."""
+        """Append entries that all go to one segment, and queue the write that makes them durable."""
         segments = self.segment_log
         begin = segments.end
         if not entries or entries[0].base != begin.end:
@@ -366,7 +379,10 @@ class GroupLog:
             await self._start.move_if_safe()
 
     async def load_snapshot(self) -> tuple[LogPosition, bytes] | None:
-        """Load the snapshot that the log's start requires. See `snapshot_file.load_for_start`."""
+        """Load the state machine's snapshot, which replaces the entries below the log's start.
+
+        See `snapshot_file.load_for_start`.
+        """
         while True:
             segments = self._segments
             start = self._start.requested_start.end
@@ -424,11 +440,11 @@ class GroupLog:
         return self._host.spawn(self._host.checkpoint_now(), name)
 
     async def repair(self, start: Position, fetch: FetchCopy) -> bool:
-        """Replace the segment that begins at `start` with a copy of its committed range.
+        """Replace the damaged segment that begins at `start` with a copy from another replica.
 
-        Return False if the segment is no longer part of the log. Raises LogCorrupt if the copy does
-        not match the range, StorageFailed, or whatever `fetch` raises. The file is unchanged in
-        those cases.
+        Return False if the segment is no longer part of the log. Raises LogCorrupt if the copy does not
+        match the segment's range, StorageFailed, or whatever `fetch` raises. The segment's file is
+        unchanged in those cases.
         """
         segments = self.segment_log
         damage = self._damage
@@ -454,10 +470,10 @@ class GroupLog:
     async def begin_cleaning(
         self, order: CleaningOrder, settings: CleaningSettings, pace: CleaningPacer
     ) -> CleaningPass:
-        """Prepare a pass for a committed order below the stable end. Raises StorageFailed.
+        """Return a cleaning pass for a committed order that reaches into no open transaction.
 
-        A checkpoint must cover the entries first. Otherwise the log could end below its history
-        after a crash that damages the journal.
+        A checkpoint is taken first, unless one already covers the entries to clean. Otherwise, after a
+        crash that damages the journal, the Raft log could end below its history. Raises StorageFailed.
         """
         records = self.records
         transactions = records.transactions
@@ -466,14 +482,14 @@ class GroupLog:
         return CleaningPass(records, order, settings, self._host, pace, transactions)
 
     def release_cleaned(self) -> None:
-        """Move the log's start to the end of its history."""
+        """Drop the Raft log's entries that the cleaner has already rewritten into the history."""
         self.log_start_committed(self.records.history.manifest.end)
 
     async def release_tiered(self, order: CleaningOrder, end: Offset) -> None:
-        """Drop the whole local files below `end`, which the committed `order` has moved to the tier.
+        """Drop the local files below `end`, because the committed `order` put them in the object store.
 
-        A checkpoint must cover the order first. Otherwise a crash could leave a log that lacks the
-        records and does not know where they are. Raises StorageFailed.
+        Only whole files are dropped. A checkpoint must cover the order first. Otherwise a crash could
+        leave a log that lacks the records and does not know where they are. Raises StorageFailed.
         """
         records = self.records
         offset_at = self._creation.offset_at
@@ -489,28 +505,28 @@ class GroupLog:
     # For the store.
 
     async def open_history(self) -> None:
-        """Load the history of a recovered log. Raises StorageFailed or OSError."""
+        """Load the list of a recovered log's history files. Raises StorageFailed or OSError."""
         if self.orders:
             await self.records.history.open(self.end.end)
 
     @property
     def generation(self) -> int:
-        """The number of the directory that holds the segments."""
+        """The number in the name of the log's segment directory. Each snapshot install raises it."""
         return self._generation
 
     async def resume_start_move(self) -> None:
-        """Complete a move of the start that a restart interrupted. A checkpoint must precede this.
+        """Finish a move of the log's start that a restart interrupted. Take a checkpoint first.
 
-        Raft reads the start only once, and would otherwise serve deleted records again.
+        Raft reads the log's start only once, and would otherwise serve deleted records again.
         """
         await self._start.move_if_safe()
 
     async def capture(self) -> CapturedGroup:
-        """Capture the group's state for a checkpoint. See `group_capture`."""
+        """Fsync the segment files, and return the Raft group's state for a checkpoint."""
         return await self._capture.capture()
 
     def on_checkpointed(self, captured: CapturedGroup) -> None:
-        """Note that the checkpoint with this capture is durable, so that the start may move."""
+        """Note that the checkpoint which stores `captured` is durable. The log's start may then move."""
         self._start.on_checkpointed(captured.end)
 
     def journal_creation(self) -> None:
@@ -532,7 +548,7 @@ class GroupLog:
         await self._queue.wait_until_durable(self._queue.last_index)
 
     async def close(self) -> None:
-        """Close the files."""
+        """Close the log's segment files and history files."""
         if self._incoming_history is not None:
             await self._incoming_history.close()
         if self._records is not None:
@@ -583,7 +599,7 @@ class GroupLog:
         self._host.mark_changed(self._creation.group_id)
 
     def _request_start(self, start: Position) -> None:
-        """Request that the log begin at `start`, and write that request to the journal."""
+        """Write a new start of the log to the journal. The older segments are removed later."""
         term = self.term_at(start)
         invariant(term is not None, "a start lies within the log", start=start, end=self.end.end)
         assert term is not None

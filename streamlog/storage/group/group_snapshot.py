@@ -48,7 +48,7 @@ class GroupSnapshot:
             raise self._report_failure("reading a snapshot", error) from error
 
     def report_damage(self, start: Position, error: LogCorrupt) -> None:
-        """Report that the state below `start` is unavailable."""
+        """Report that the snapshot, which replaces the log's entries below `start`, is damaged."""
         self._host.segment_logs.resources.damage.report(
             DamagedLogRange(
                 self._creation.group_id,
@@ -61,7 +61,7 @@ class GroupSnapshot:
         )
 
     def on_replaced(self) -> None:
-        """Close the damage report, because a new snapshot was saved or installed."""
+        """Mark a damaged snapshot as repaired, because a new snapshot was saved or installed."""
         self._host.segment_logs.resources.damage.close_report(
             self._creation.group_id, Position(0), repaired=True, of_snapshot=True
         )

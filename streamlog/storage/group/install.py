@@ -168,9 +168,9 @@ async def begin_install(
     incoming: IncomingHistory,
     take_over: SwitchToCopy,
 ) -> StagedInstall:
-    """Create the staging directory, and remove any earlier attempt.
+    """Begin to receive a snapshot install into a new staging directory, and return its installer.
 
-    Raises LogCorrupt or StorageFailed.
+    The files of any earlier attempt are removed first. Raises LogCorrupt or StorageFailed.
     """
     directory = staging_directory(creation.group_id, generation)
     try:

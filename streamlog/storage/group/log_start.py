@@ -21,7 +21,7 @@ from streamlog.storage.group.group_files import GroupFiles, LogHost
 
 
 class LogStartMover:
-    """Tracks the requested start of one log, and moves the start there when that is safe."""
+    """Trims the beginning of one log, but only once recovery no longer needs the trimmed segments."""
 
     def __init__(
         self,
@@ -53,7 +53,10 @@ class LogStartMover:
         return self._checkpointed_end
 
     def request_start(self, start: LogPosition) -> Callable[[], None]:
-        """Request a new start. Return the callback to call when its journal frame is durable."""
+        """Record the position at which the log should start.
+
+        Return a callback, which the caller must run once the new start is durable in the journal.
+        """
         self.requested_start = start
         self._is_journalled = False
 
@@ -69,30 +72,33 @@ class LogStartMover:
         self._captured_end = min(self._captured_end, end)
 
     def on_captured(self, start: Position, end: Position) -> None:
-        """Note that the checkpoint that is being taken stores `start` and everything below `end`."""
+        """Record the log's start and end as the checkpoint that is now being written stores them."""
         self._captured_start = start
         self._captured_end = end
 
     def on_checkpointed(self, end: Position) -> None:
-        """Note that the checkpoint is durable up to `end`, and move the start if that allows it."""
+        """Note that a durable checkpoint covers the log up to `end`, and trim the log if now safe."""
         self._checkpointed_end = min(end, self._captured_end)
         self._checkpointed_start = self._captured_start
         self.move_in_background()
 
     def on_log_replaced(self, start: LogPosition, end: Position) -> None:
-        """Reset the state for an installed log that is fsynced up to `end`."""
+        """Forget earlier requests and checkpoints, because a snapshot install has replaced the log.
+
+        The new log begins at `start`, and is fsynced up to `end`.
+        """
         self.requested_start = start
         self._is_journalled = True
         self._checkpointed_end = self._captured_end = end
         self._checkpointed_start = self._captured_start = Position(0)
 
     def move_in_background(self) -> None:
-        """Move the log's start in the background, if that is safe now."""
+        """Start a task that moves the log's start, if a durable checkpoint allows the move."""
         if self._may_move():
             self._host.spawn(self.move_if_safe(), f"move the start of group {self._group_id}")
 
     async def move_if_safe(self) -> None:
-        """Move the log's start and remove the segments below it, if that is safe now."""
+        """Move the log's start and remove the segments below it, if a durable checkpoint allows that."""
         if not self._may_move():
             return
 
@@ -113,7 +119,11 @@ class LogStartMover:
             return  # The error was already reported. The move is retried after a repair.
 
     def _target_start(self) -> Position:
-        """Return the requested start if it is durable and checkpointed, else the checkpoint's own."""
+        """Return the position to which the log's start can safely move.
+
+        That is the requested start once it is journalled and a checkpoint covers it. Until then it is
+        the start that the last checkpoint stored.
+        """
         is_covered = self._is_journalled and self.requested_start.end <= self._checkpointed_end
         return self.requested_start.end if is_covered else self._checkpointed_start
 

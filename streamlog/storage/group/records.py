@@ -36,7 +36,10 @@ from streamlog.storage.tier.reader import TierReader
 
 
 class StoredRecords:
-    """The records of one generation of one log. A snapshot install replaces this object."""
+    """Reads a replica's records by offset, whether they are in the object store, history or Raft log.
+
+    A snapshot install replaces this object.
+    """
 
     def __init__(
         self,
@@ -56,7 +59,7 @@ class StoredRecords:
 
     @cached_property
     def tier_reader(self) -> TierReader:
-        """The reader of the offsets below `remote_end`."""
+        """The reader for the records in the object store, which are those below `remote_end`."""
         cache = self.segments.directory.resources.remote_cache
         return TierReader(cache, self.creation, self.segments, lambda: self.cleaned_end)
 
@@ -68,7 +71,10 @@ class StoredRecords:
         return self.orders[-1] if self.orders else NO_ORDER
 
     def start(self, raft_start: Position, commit_end: Position) -> tuple[Offset, Offset | None]:
-        """Return the first retained offset, and its `CleaningOrder.data_start` if an order has set it."""
+        """Return the partition's first retained offset, and the offset after the last deleted record.
+
+        The second value is None unless a cleaning order has set the partition's start.
+        """
         order = committed_order(self.orders, commit_end)
         if not self.last_order.defines_start:
             start = self.creation.offset_at(raft_start)
@@ -80,12 +86,12 @@ class StoredRecords:
 
     @property
     def cleaned_end(self) -> Position:
-        """The position below which the Raft log has nothing left to clean."""
+        """The position below which the Raft log's entries are already cleaned or deleted."""
         return max(self.history.manifest.end, self._start.requested_start.end)
 
     @property
     def local_start(self) -> Offset:
-        """The offset from which the history and the Raft log have the records without a gap."""
+        """The lowest offset from which this replica has all records on its own disk."""
         history = self.history
         end = self.cleaned_end
         files = history.files
@@ -101,15 +107,16 @@ class StoredRecords:
 
     @property
     def has_required_compaction(self) -> bool:
-        """Whether this replica has compacted as far as the last order requires of all replicas."""
+        """Whether this replica has compacted as far as the newest cleaning order requires."""
         order = self.last_order
         return max(self.history.manifest.compacted_below, order.start) >= order.required_below
 
     def may_serve(self, offset: Offset, commit_end: Position) -> bool:
-        """Return whether a reader at this offset may use this replica. Raises LogCorrupt.
+        """Return whether this replica is compacted far enough to serve a consumer at this offset.
 
-        It may not while other replicas are free to remove tombstones whose keys still have older
-        records here. A reader that moved to another replica would otherwise miss the deletion.
+        Other replicas may already have removed a tombstone whose key still has older records here. A
+        consumer that read such a record and then moved to another replica would miss the deletion.
+        Raises LogCorrupt.
         """
         self.check_no_gap()
         if offset < self.history.end_offset and commit_end < self.history.manifest.end:
@@ -141,16 +148,17 @@ class StoredRecords:
             raise LogCorrupt(group_id, history.path, detail)
 
     def has_erased(self, position: Position) -> bool:
-        """Return whether no file here holds a record that the order at `position` erases."""
+        """Return whether the records that the order at `position` erases are gone from the disk."""
         history = self.history
         is_rewritten = history.manifest.end >= position or not history.files
         has_older_files = history.has_unlisted_files or self.segments.segments[0].base < position
         return is_rewritten and not has_older_files and not self._start.is_moving
 
     async def extents(self, policy: RetentionPolicy, now_ms: int) -> list[SegmentExtent]:
-        """Describe the files that are not in the tier, for retention. See `SegmentLog.extents`.
+        """Return the end, size and age of each local file, so that retention can choose what to delete.
 
-        The ends in the result are log positions.
+        Files whose records are in the object store are left out. The ends are log positions. See
+        `SegmentLog.extents`.
         """
         if not (raw := await self.segments.extents(policy, now_ms)):
             return []
@@ -175,7 +183,10 @@ class StoredRecords:
 
     @property
     def transactions(self) -> LogTransactions | None:
-        """The log's transactions, or None if it has never had one. They are valid below `stable_end`."""
+        """The log's open and aborted transactions, or None if the log has never had a transaction.
+
+        The value is reliable only for the positions below `stable_end`.
+        """
         return self.segments.state.transactions
 
     def oldest_open_transaction_id(self, end: Position) -> str:
@@ -217,11 +228,11 @@ class StoredRecords:
         max_bytes: int,
         transactions: LogTransactions | None = None,
     ) -> bytes:
-        """Return frames up to about `max_bytes`, beginning with the one that holds the offset.
+        """Return about `max_bytes` of frames, beginning with the frame that holds the offset.
 
-        `end` bounds the read from the Raft log. Batches that are aborted according to `transactions` are
-        returned without their records. The history and the tier have only committed records. Raises
-        LogCorrupt, OffsetOutOfRange, OSError, or the errors of `TierReader`.
+        A read from the Raft log stops at `end`, and returns the batches that `transactions` lists as
+        aborted without their records. The history and the object store hold only committed records.
+        Raises LogCorrupt, OffsetOutOfRange, OSError, or the errors of `TierReader`.
         """
         if not self.orders or offset >= self.remote_end:
             try:
@@ -252,7 +263,10 @@ class StoredRecords:
             return await file.read(offset, max_bytes)
 
     def _visible_frames(self, frames: bytes, transactions: LogTransactions | None) -> bytes:
-        """Drop the control entries that take no offset, and empty the aborted batches."""
+        """Return the frames as readers should see them.
+
+        Control entries that take no offset are dropped, and aborted batches lose their records.
+        """
         frames = drop_offsetless_frames(frames, self.creation.slot_bits)
         return frames if transactions is None else transactions.hide_aborted(frames)
 
@@ -299,7 +313,10 @@ class StoredRecords:
                 return found
 
     def _position_of(self, offset: Offset, end: Position) -> Position:
-        """Return a position within the entry that holds `offset`, or `end` if it has that offset."""
+        """Convert an offset to a log position within the entry that holds the offset.
+
+        If `offset` is the offset of the position `end`, return `end` itself.
+        """
         creation = self.creation
         return end if offset == creation.offset_at(end) else creation.last_position(offset)
 
@@ -312,7 +329,10 @@ class StoredRecords:
     # Copying.
 
     async def copy_history(self) -> OutgoingHistory | None:
-        """Implement replication.log.ReplicaLog.copy_history."""
+        """Return the history for sending in a snapshot install, or None if the log has no history.
+
+        See `replication.log.ReplicaLog.copy_history`.
+        """
         if not self.last_order.defines_start:
             return None
         self.check_no_gap()
@@ -338,7 +358,7 @@ class StoredRecords:
         return copy
 
     def _order_of_local_start(self) -> CleaningOrder | None:
-        """Return the tiering order that allowed this replica to drop its files below `local_start`."""
+        """Return the order that moved the records below `local_start` to the object store, if any."""
         tiered = [each for each in self.orders if each.tier]
         start = self.local_start
         if not tiered or tiered[0].start >= start:

@@ -67,7 +67,7 @@ class RaftGroupState:
 
 @dataclass(frozen=True, slots=True)
 class DirectAppend:
-    """A large append on its way to its segment file."""
+    """A large append that bypasses the journal and is written straight to its segment file."""
 
     frames: Sequence[bytes]
     entries: Sequence[EntryMeta]
@@ -77,7 +77,7 @@ class DirectAppend:
 
 @dataclass(slots=True, eq=False)
 class GroupWrite:
-    """One write of a Raft group, such as an append, a truncation or a vote, until it is durable."""
+    """A write of one Raft group on its way to the disk, such as an append, a truncation or a vote."""
 
     sequence: WriteSequence | None
     """The number under which completion is reported, or None if nobody waits for it."""
@@ -122,7 +122,7 @@ def build_append_frames(
 
 
 def build_reference_frame(group_id: GroupId, direct: DirectAppend) -> PendingFrame:
-    """Build the journal frame that refers to a large append whose bytes are fsynced."""
+    """Build the journal frame that records where in a segment file a large, fsynced append lies."""
     crc = 0
     for frame in direct.frames:
         crc = extend_checksum(crc, frame)
@@ -177,17 +177,22 @@ class WriteQueue:
 
     @property
     def has_direct_appends(self) -> bool:
-        """Whether a direct append is waiting for its fsync. Other writes wait only behind one."""
+        """Whether a large append that bypasses the journal still waits for the fsync of its segment file.
+
+        Only such an append makes other writes wait in this queue.
+        """
         return bool(self._waiting_writes)
 
     def direct_appends(self) -> list[GroupWrite]:
-        """Return the direct appends that are not yet in their segment files, in order."""
+        """Return the large appends that wait to be written straight to their segment files, in order."""
         return [write for write in self._waiting_writes if write.direct is not None]
 
     def on_direct_appends_synced(self, covered: Sequence[GroupWrite]) -> None:
-        """Journal the references to fsynced direct appends, and the writes that waited for them.
+        """Handle the fsync of large appends that were written straight to their segment files.
 
-        Appends that a truncation has meanwhile turned into journal appends get no reference.
+        The journal gets a reference to each append, and then the writes that waited behind the appends.
+        An append that a truncation has meanwhile turned into an ordinary journal write gets no
+        reference.
         """
         for write in covered:
             if write.direct is not None:
@@ -196,7 +201,10 @@ class WriteQueue:
         self._enqueue_ready_writes()
 
     def truncate(self, end: Position) -> None:
-        """Truncate the waiting writes at `end`. Afterwards no direct append is waiting."""
+        """Cut the queued appends off at `end`, and pass all queued writes to the journal.
+
+        The rest of a large append then goes through the journal too, instead of bypassing it.
+        """
         clipped = False
         for write in self._waiting_writes:
             direct = write.direct
@@ -237,7 +245,7 @@ class WriteQueue:
                 done.set_exception(error)
 
     def _enqueue_ready_writes(self) -> None:
-        """Pass the waiting writes to the journal, up to the first unfinished direct append."""
+        """Pass the queued writes to the journal, up to the first large append that is not fsynced yet."""
         while self._waiting_writes and self._waiting_writes[0].direct is None:
             write = self._waiting_writes.pop(0)
             if write.frames:

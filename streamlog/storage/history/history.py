@@ -50,12 +50,12 @@ MANIFEST_MAGIC: Final = b"SLHISTRY"
 
 
 class HistoryClosed(ReplicationError):
-    """The log was deleted, replaced by a snapshot install, or closed because the node stops."""
+    """A history can no longer be changed, because its log was deleted or replaced, or the node stops."""
 
 
 @dataclass(frozen=True, slots=True)
 class HistoryManifest:
-    """The list of a history's files, and its bounds.
+    """The stored list of a history's files, with the range of offsets that the history covers.
 
     The message `HistoryManifest` in storage.proto describes the fields.
     """
@@ -119,9 +119,9 @@ _EMPTY: Final = HistoryManifest()
 
 
 class ReplicaHistory:
-    """The cleaned records that replace the beginning of one generation of a Raft log.
+    """The files of cleaned records (the history) that replace the beginning of one replica's Raft log.
 
-    Only one task at a time may change a history.
+    Each generation of the log has its own history. Only one task at a time may change a history.
     """
 
     def __init__(
@@ -150,7 +150,10 @@ class ReplicaHistory:
         self._lock = asyncio.Lock()
 
     async def open(self, log_end: Position) -> None:
-        """Load the manifest of a log that ends at `log_end`. Raises StorageFailed or OSError."""
+        """Load the list of history files at startup. `log_end` is the end of the recovered Raft log.
+
+        Raises StorageFailed or OSError.
+        """
         disk = self._logs.disk
         if not (names := await disk.list_directory(self.path)):
             return
@@ -182,7 +185,7 @@ class ReplicaHistory:
 
     @property
     def size_bytes(self) -> int:
-        """The total size of the segment files."""
+        """The total size of the history's files."""
         return sum(info.size_bytes for info in self.manifest.files)
 
     @property
@@ -191,7 +194,7 @@ class ReplicaHistory:
         return bool(self._unlisted_files)
 
     def file_of(self, offset: Offset) -> HistoryFile:
-        """Return the file that holds the offset, which must lie within the files."""
+        """Return the history file that holds the offset. The caller must know that one does."""
         return self.files[bisect_right(self.files, offset, key=lambda file: file.info.base) - 1]
 
     @contextmanager
@@ -209,7 +212,11 @@ class ReplicaHistory:
 
     @asynccontextmanager
     async def locked_for_change(self) -> AsyncIterator[None]:
-        """Allow a `with` block to write into the directory, and handle a failure of the disk."""
+        """Lock the history for a `with` block that writes to its directory.
+
+        Raises HistoryClosed if the history is closed. An OSError in the block is reported as a disk
+        failure, and is raised as StorageFailed.
+        """
         async with self._lock:
             if self.closed:
                 raise HistoryClosed(f"the log of group {self.creation.group_id} was closed")
@@ -234,7 +241,7 @@ class ReplicaHistory:
         return writer
 
     async def commit(self, manifest: HistoryManifest, files: Sequence[HistoryFile]) -> None:
-        """Durably replace the stored manifest with `manifest`, changed to list `files`."""
+        """Make `files` the history's files, by durably storing a copy of `manifest` that lists them."""
         manifest = replace(manifest, files=tuple(file.info for file in files))
         disk = self._logs.disk
         async with self.locked_for_change():

@@ -24,7 +24,7 @@ from streamlog.storage.segments.orders import NO_ORDER, CleaningOrder
 
 
 class OutgoingHistory:
-    """A history as it was when a snapshot install began to send it.
+    """Reads a replica's history files for a snapshot install, as they were when the install began.
 
     It implements replication.log.HistoryCopy.
     """
@@ -73,7 +73,10 @@ class IncomingHistory:
     """Writes the history that a snapshot install receives into a new, empty history."""
 
     def __init__(self, history: ReplicaHistory, manifest: bytes) -> None:
-        """`manifest` is empty if the sender has no history. Raises LogCorrupt."""
+        """Prepare to receive the files that the sender's serialized `manifest` lists.
+
+        `manifest` is empty if the sender has no history. Raises LogCorrupt if it is malformed.
+        """
         self.history = history
         try:
             self._manifest = HistoryManifest.decode(manifest)
@@ -115,7 +118,10 @@ class IncomingHistory:
             raise self._mismatch_error(error.detail) from error
 
     def is_covered_by_orders(self, orders: Sequence[CleaningOrder]) -> bool:
-        """Return whether these cleaning orders account for the received history and its tier."""
+        """Return whether the received log has the cleaning orders that produced the received history.
+
+        The orders must cover everything that the sender has rewritten or moved to the object store.
+        """
         last = orders[-1] if orders else NO_ORDER
         manifest = self._manifest
         return (
@@ -123,7 +129,7 @@ class IncomingHistory:
         )
 
     def check_complete(self) -> None:
-        """Raise LogCorrupt unless all files have arrived."""
+        """Raise LogCorrupt unless all files that the sender's manifest lists have arrived."""
         if (count := len(self._files)) < len(self._manifest.files):
             raise self._mismatch_error(f"only {count} of {len(self._manifest.files)} files arrived")
 

@@ -41,18 +41,19 @@ def directory_name(serial: int) -> str:
 
 
 class HistoryFileDirectory(SegmentDirectory):
-    """The directory of one history file.
+    """The directory that holds one history file and its indexes.
 
-    Its `slot_bits` are those of the Raft log, because damage is reported in that log's positions.
+    `slot_bits` has the same value as for the Raft log, because damage is reported in Raft log
+    positions.
     """
 
     is_damaged = False
 
     def report_damage(self, base: int, end: int, where: str, detail: str) -> LogCorrupt:
-        """Report the damage as that of a snapshot, so that the whole log is replaced by a copy.
+        """Report a damaged history file as a damaged snapshot, so that the whole log gets replaced.
 
-        Another replica's bytes cannot repair one file. That replica may have removed a tombstone
-        whose key still has a record in an earlier file here.
+        Copying only this file from another replica is not safe. That replica may have removed a
+        tombstone whose key still has a record in an earlier file here.
         """
         group_id = self.identity.group_id
         if not self.closed:
@@ -69,7 +70,7 @@ class HistoryFileDirectory(SegmentDirectory):
 
 
 class HistoryFile:
-    """A completely written file of a history. `log` reads it, with the same checks as for a segment."""
+    """One finished file of cleaned records. Reads go through `log`, which checks it like a segment."""
 
     def __init__(self, directory: HistoryFileDirectory, info: HistoryFileInfo) -> None:
         self.directory = directory
@@ -100,7 +101,7 @@ class HistoryFile:
 
 
 class HistoryFileWriter:
-    """Writes a new file from its beginning. Nothing refers to the file until a manifest lists it."""
+    """Writes a new history file, which no reader sees until the history's manifest lists the file."""
 
     def __init__(
         self, directory: HistoryFileDirectory, serial: int, base: Offset, created_at_ms: int
@@ -141,10 +142,10 @@ class HistoryFileWriter:
             await directory.sync()
 
     async def finish(self, first_tombstone: Offset | None, newest_ms: int) -> HistoryFile:
-        """Make the file and its indexes durable within its directory. Raises OSError.
+        """Fsync the history file, its indexes and its directory, and return the file. Raises OSError.
 
-        `newest_ms` is the largest timestamp of the files that went into this one. Retention uses it, so
-        that no record expires sooner than it would have without the cleaning.
+        `newest_ms` is the largest timestamp of the files from which the records were copied. Retention
+        uses that timestamp, so that cleaning makes no record expire sooner.
         """
         segment = self._segment
         segment.seal()

@@ -47,7 +47,7 @@ _DELTA_MS_MAX: Final = 2**63 - 1
 
 @dataclass(slots=True)
 class _MergedBatch:
-    """The records of the batch that is being built."""
+    """The surviving records of several batches, which are being collected into one larger batch."""
 
     first_header: BatchHeader
     """The header of the first batch that contributed a record."""
@@ -78,10 +78,16 @@ class _MergedBatch:
 
 
 class Rewriter:
-    """Turns consecutive stored frames into the frames of one history file."""
+    """Filters consecutive batches for the log cleaner, and merges the surviving records into new batches.
+
+    The output is the content of one history file.
+    """
 
     def __init__(self, rules: Rules, identity: SegmentIdentity, base: Offset, level: int) -> None:
-        """`level` is the zstd level. With 0, records that were not compressed stay uncompressed."""
+        """Create a rewriter whose output begins at the offset `base`, and has this zstd level.
+
+        With level 0, records that were not compressed stay uncompressed.
+        """
         self._rules = rules
         self._identity = identity
         self._compression_level = level
@@ -99,9 +105,10 @@ class Rewriter:
         self.first_tombstone: Offset | None = None
 
     def feed(self, frames: bytes) -> bytes:
-        """Filter the leading frames by the rules, and return the output frames that are now complete.
+        """Filter the first batches of `frames`, and return the output frames that are now complete.
 
-        The first of `frames` must hold the offset `end`. Raises MalformedPayload.
+        One call handles about BYTES_PER_CALL uncompressed bytes, and advances `self.end` past them. The
+        first batch must hold the offset `self.end`. Raises MalformedPayload.
         """
         if self._feed_compiled(frames):
             return self._take_frames()
@@ -125,7 +132,7 @@ class Rewriter:
         return self._take_frames()
 
     def finish(self) -> bytes:
-        """Return the remaining frames, which reach to `end`."""
+        """Return the remaining output frames, which cover the offsets up to `self.end`."""
         self._complete_frames(self.end, self._term)
         return self._take_frames()
 
@@ -135,7 +142,7 @@ class Rewriter:
         return b"".join(frames)
 
     def _feed_compiled(self, frames: bytes) -> bool:
-        """Do the work of `feed` with the compiled code. Return False if it declines."""
+        """Do the work of `feed` in the C extension. Return False if Python must do it instead."""
         if not (codec := compiled_sieve.codec):
             return False
         building = (0, 0, 0, 0, False)
@@ -204,7 +211,7 @@ class Rewriter:
         self._term = header.term
 
     def _complete_frames(self, end: Offset, term: int) -> None:
-        """Emit frames up to `end`. Empty batches cover any offsets that the merged batch cannot span."""
+        """Output the collected records as one batch, and then empty batches if needed to reach `end`."""
         while self._base < end:
             span = min(end - self._base, BATCH_OFFSETS_MAX)
             self._frames.append(
@@ -241,7 +248,7 @@ class Rewriter:
 
 
 def _is_large(header: BatchHeader) -> bool:
-    """Return whether merging the batch with others would gain little."""
+    """Return whether the batch is so large that merging it with other batches would gain little."""
     return (
         2 * header.uncompressed_bytes >= MERGED_BYTES
         or 2 * header.record_count >= format_.RECORDS_PER_BATCH_MAX
@@ -256,7 +263,10 @@ _COPIED_FIELDS: Final = tuple(
 
 
 def _frame_without_slot(header: BatchHeader, payload: bytes) -> bytes:
-    """Return the frame without its slot, because the positions of a history are offsets."""
+    """Return the batch's frame without its slot, the part of its Raft position below the offset.
+
+    A history addresses batches by their offsets alone.
+    """
     copied = {name: getattr(header, name) for name in _COPIED_FIELDS}
     draft = BatchDraft(payload=payload, payload_checksum=header.payload_crc32c, **copied)
     return draft.frame(header.base_offset, header.term)

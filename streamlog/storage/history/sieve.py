@@ -44,7 +44,7 @@ LOAD_FACTOR_MAX: Final = 0.9
 
 
 def first_batches(frames: bytes) -> Iterator[tuple[BatchHeader, bytes]]:
-    """Yield the header and payload of the first frames, up to CALL_BYTES."""
+    """Yield each batch's header and payload, stopping after BYTES_PER_CALL uncompressed bytes."""
     size_bytes = 0
     for at, header in iterate_frames(frames):
         yield header, header.payload(frames, at)
@@ -53,10 +53,11 @@ def first_batches(frames: bytes) -> Iterator[tuple[BatchHeader, bytes]]:
 
 
 def cost_bytes(frames: bytes) -> int:
-    """Return the number of bytes that processing these frames counts against the cleaner's rate limit.
+    """Return how many bytes the processing of these frames counts against the cleaner's rate limit.
 
-    That is the uncompressed size of the frames that one call handles, because CPU time depends on it.
-    It is at least the stored size of all frames, which had to be read.
+    The cost is the uncompressed size of the batches that `first_batches` yields, because CPU time
+    depends on that size. The cost is at least the stored size of all the frames, because they all had
+    to be read.
     """
     codec = compiled_sieve.codec
     size_bytes = codec.uncompressed_bytes(frames, BYTES_PER_CALL) if codec else None
@@ -80,7 +81,7 @@ def checked_records(header: BatchHeader, payload: bytes) -> list[Record]:
 
 
 def new_decompress() -> Decompress:
-    """Return the function with which the compiled code decompresses, for one thread at a time."""
+    """Return a callback with which the C extension decompresses a batch. It is not thread-safe."""
     decompressor = new_decompressor()
 
     def plain_of(frames: bytes, at: int) -> bytes | None:
@@ -99,7 +100,7 @@ def new_decompress() -> Decompress:
 
 
 class _DigestTable(dict[bytes, int]):
-    """The `KeyTable` that is used without the compiled code."""
+    """Maps a digest of each record key to the key's latest offset, where the C extension is missing."""
 
     def __init__(self, secret: bytes) -> None:
         self._secret = secret
@@ -111,7 +112,7 @@ class _DigestTable(dict[bytes, int]):
         return self.get(self._digest(key), 0)
 
     def touch(self, begin: int, size: int) -> None:
-        """Do nothing, because a dictionary grows with its keys."""
+        """Do nothing. Only the C extension's table allocates its memory in advance."""
 
     def _digest(self, key: bytes) -> bytes:
         return hashlib.blake2b(key, digest_size=16, key=self._secret).digest()
@@ -121,7 +122,11 @@ class KeyMap:
     """The offset of each key's latest record within a range of the log, in bounded memory."""
 
     def __init__(self, memory_bytes: int, start: Offset, end: Offset, secret: bytes) -> None:
-        """The range is [start, end). `secret` is 16 random bytes that key the digests."""
+        """Create an empty map for the records at the offsets [start, end).
+
+        `secret` is 16 random bytes for hashing the record keys, so that nobody can choose keys that
+        collide.
+        """
         self._start = start
         self._end = end
         self._secret = secret
@@ -137,9 +142,10 @@ class KeyMap:
         """Whether the last `add` had no room for its first batch. An empty map accepts any batch."""
 
     def add(self, frames: bytes, offset: Offset) -> Offset:
-        """Add the keys of the leading frames to the map. The first frame must hold `offset`.
+        """Record the latest offset of each key in the frames, and return the offset reached.
 
-        Return the offset after the last frame that was added. Raises MalformedPayload.
+        One call handles about BYTES_PER_CALL uncompressed bytes. The first frame must hold `offset`.
+        Raises MalformedPayload.
         """
         if self._codec and (
             end := self._codec.map_keys(
@@ -192,7 +198,7 @@ class Rules:
 
     @cached_property
     def compiled(self) -> CompiledRules:
-        """The rules as the compiled code takes them."""
+        """The rules as a plain tuple, which is the form that the C extension accepts."""
         erasures = tuple(
             (below, each.salt, b"".join(sorted(each.digests))) for below, each in self.erasures
         )
@@ -200,7 +206,7 @@ class Rules:
         return self.start, table, self.tombstones_below, erasures
 
     def keeps(self, record: Record, offset: int) -> bool:
-        """Return whether the record at this offset survives."""
+        """Return whether the cleaner keeps the record at this offset."""
         if offset < self.start:
             return False
         if not record.HasField("key"):
@@ -213,9 +219,9 @@ class Rules:
         return not any(offset < below and erasure.covers(key) for below, erasure in self.erasures)
 
     def end_if_all_kept(self, frames: bytes) -> Offset | None:
-        """Return the end offset of the leading frames if all their records are kept, and otherwise None.
+        """Return the offset after the examined frames, or None if the rules remove any of their records.
 
-        Raises MalformedPayload.
+        One call examines about BYTES_PER_CALL uncompressed bytes. Raises MalformedPayload.
         """
         if (codec := compiled_sieve.codec) and (
             counted := codec.count_removed(frames, new_decompress(), BYTES_PER_CALL, self.compiled)

@@ -39,6 +39,8 @@ PURGE_PAUSE_S: Final = 0.04
 
 @dataclass(slots=True)
 class _LiveFile:
+    """A journal file that is still needed, because no checkpoint covers all of its frames."""
+
     sequence: int
     first_lsn: int
     """The LSN of the file's first frame, written or not. It is 0 for files of an earlier process.
@@ -59,9 +61,10 @@ class JournalFileSupply:
         may_grow: Callable[[], bool],
         is_filling: Callable[[], bool],
     ) -> None:
-        """`on_failed` is called if creating a file fails for any reason but lack of space.
-        `may_grow` returns whether a new file may be created before a flush waits for it.
-        `is_filling` returns whether much of the current file is used.
+        """Create the supply. `on_failed` is called if creating a file fails, except for lack of space.
+
+        `may_grow` returns whether an additional file may be created in advance, before a flush needs
+        it. `is_filling` returns whether the journal will soon need its next file.
         """
         self._disk = disk
         self._journal_id = journal_id
@@ -89,7 +92,7 @@ class JournalFileSupply:
     async def open(
         self, old_sequences: Sequence[int], released_below: int, next_lsn: int
     ) -> OpenJournalFile:
-        """Create this process's first file, by recycling a released one if possible.
+        """Return the first journal file to write after a start, by recycling an old file if possible.
 
         Raises OSError.
         """
@@ -116,7 +119,7 @@ class JournalFileSupply:
         return first
 
     def start(self) -> None:
-        """Start preparing spare files."""
+        """Start the background work that keeps the next journal file ready."""
         self._running = True
         self._start_work_if_needed()
 
@@ -139,7 +142,7 @@ class JournalFileSupply:
         return following
 
     async def close(self) -> None:
-        """Stop preparing files and close the spare. Raises OSError."""
+        """Stop the background work, and close the file that was to be used next. Raises OSError."""
         self._running = False
         if self._prepare_task is not None:
             await asyncio.wait([self._prepare_task])
@@ -149,16 +152,16 @@ class JournalFileSupply:
 
     @property
     def live_count(self) -> int:
-        """The number of files that no checkpoint has released."""
+        """The number of journal files that are in use, because no checkpoint has released them yet."""
         return len(self._live_files)
 
     @property
     def unused_count(self) -> int:
-        """The number of files that can still become live before one must be released."""
+        """How many more files the journal can fill before a checkpoint must release one."""
         return max(0, self._files_max - len(self._live_files))
 
     def file_holding(self, lsn: int) -> int:
-        """Return the sequence number of the file that holds, or will hold, the frame."""
+        """Return the sequence number of the file that holds, or will hold, the frame with this LSN."""
         found = self._live_files[0].sequence
         for live in self._live_files:
             if live.first_lsn <= lsn:
@@ -166,7 +169,10 @@ class JournalFileSupply:
         return found
 
     def first_lsn_of(self, sequence: int) -> int:
-        """Return the LSN of the first frame, written or not, of a live file of this process."""
+        """Return the LSN with which the journal file of this sequence number begins, or will begin.
+
+        The file must have been started by this process, and must not be released yet.
+        """
         return next(live.first_lsn for live in self._live_files if live.sequence == sequence)
 
     def release_below(self, sequence: int) -> None:
@@ -189,20 +195,23 @@ class JournalFileSupply:
 
     @property
     def newest_stale(self) -> int | None:
-        """The highest sequence number of a stale file, or None if no file is stale."""
+        """The highest sequence number among the files that a purge has yet to zero, or None."""
         return max(self._stale_files, default=None)
 
     @property
     def can_switch_early(self) -> bool:
-        """Whether the spare is ready, and using it now would leave room for one more file."""
+        """Whether the journal can move on to its next file now, and still have room for one more file."""
         return self._spare is not None and self.unused_count >= 2
 
     def mark_stale(self) -> None:
-        """Mark every file that may hold frames as stale."""
+        """Mark every journal file that may hold frames as stale, which means that it must be zeroed."""
         self._stale_files = dict(self._written_files)
 
     def zero_below(self, sequence: int) -> None:
-        """Zero the stale files below `sequence` in the background. No checkpoint may need them."""
+        """Overwrite the files below `sequence` with zeros in the background, if a purge has marked them.
+
+        No checkpoint may need these files any more.
+        """
         self._zero_below = sequence
         self._start_work_if_needed()
 
@@ -224,7 +233,7 @@ class JournalFileSupply:
 
     @property
     def _surplus_count(self) -> int:
-        """The number of released files that must be removed instead of recycled."""
+        """The number of released files that exceed `files_max`, and are removed, not recycled."""
         others = len(self._live_files) + (self._spare is not None)
         return min(len(self._free_files), others + len(self._free_files) - self._files_max)
 
@@ -239,7 +248,7 @@ class JournalFileSupply:
         )
 
     def _start_work_if_needed(self) -> None:
-        """Start removing surplus files, preparing the spare and zeroing, if any is needed."""
+        """Start the background task if a journal file must be removed, prepared or zeroed."""
         if not self._running or self._failure is not None:
             return
         if self._prepare_task is not None and not self._prepare_task.done():
@@ -259,7 +268,7 @@ class JournalFileSupply:
             self._spare_ready_or_failed.set()
 
     async def _do_next_step(self) -> bool:
-        """Do the most urgent piece of work. Return False if there was none."""
+        """Remove, prepare or zero one journal file, whichever is most urgent. Return False if idle."""
         if self._surplus_count > 0:
             await self._remove_file(self._free_files[0])
         elif self._needs_spare and self._free_files and self._free_files[0] in self._stale_files:
@@ -274,9 +283,10 @@ class JournalFileSupply:
         return True
 
     async def _throttle_purge(self, file: DiskFile) -> None:
-        """Spread the writes of a purge over time, unless the journal may soon need a file.
+        """Pause between the writes that fill a file with zeros, unless the journal may soon need a file.
 
-        At full speed they keep the disk busy for seconds, and every flush waits behind them.
+        This applies only during a purge. At full speed those writes keep the disk busy for seconds, and
+        every journal flush waits behind them.
         """
         if (
             self._stale_files

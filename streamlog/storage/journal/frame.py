@@ -62,7 +62,7 @@ class FrameKind(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class FrameHeader:
-    """A frame without its content."""
+    """The header of a journal frame: its checksums, length, kind, LSN and Raft group."""
 
     crc32c: int
     length: int
@@ -79,7 +79,10 @@ class FrameHeader:
 
 @value_object
 class FlushMark:
-    """The content of a MARK frame, with which every flush begins."""
+    """The content of a MARK frame, which begins every journal flush.
+
+    It gives the size of the flush, and the LSN up to which the journal was already durable.
+    """
 
     durable_lsn: int
     flush_bytes: int
@@ -89,7 +92,7 @@ class FlushMark:
 
 @value_object
 class AppendFramePrefix:
-    """The prefix of an APPEND frame's content, which describes its entries."""
+    """The fields that precede the Raft entries in an APPEND frame, such as their range and terms."""
 
     base: int
     end: int
@@ -99,12 +102,15 @@ class AppendFramePrefix:
 
 
 def round_up_to_blocks(size_bytes: int) -> int:
-    """Round a size up to whole blocks."""
+    """Round a size up to a multiple of the journal's block size, 4 KiB."""
     return -(-size_bytes // BLOCK_BYTES) * BLOCK_BYTES
 
 
 def checksum_salt(journal_id: int, file_sequence: int) -> int:
-    """Return the initial checksum for the frames of a file. It changes when the file is recycled."""
+    """Return the seed for the checksums of a journal file's frames.
+
+    Recycling a file changes its seed, so the frames from the file's earlier use fail their checks.
+    """
     return int(google_crc32c.value(_SALT.pack(journal_id.to_bytes(16, "big"), file_sequence)))
 
 
@@ -149,7 +155,7 @@ def decode_frame(
 
 
 def may_be_mark(data: bytes) -> bool:
-    """Return whether `data` claims to begin with a MARK. This is cheap and verifies nothing."""
+    """Return whether `data` seems to begin with a MARK frame, judging only by its kind byte."""
     return len(data) > _KIND_BYTE_INDEX and data[_KIND_BYTE_INDEX] == FrameKind.MARK
 
 
@@ -200,7 +206,7 @@ def decode_hard_state(content: bytes) -> tuple[int, int | None]:
 
 
 def encode_file_header(journal_id: int, sequence: int, file_bytes: int) -> bytes:
-    """Encode block 0 of a journal file."""
+    """Encode the header of a journal file, which fills the file's first block."""
     rest = _FILE_HEADER.pack(
         MAGIC, 0, FORMAT_VERSION, journal_id.to_bytes(16, "big"), sequence, file_bytes
     )
@@ -211,7 +217,7 @@ def encode_file_header(journal_id: int, sequence: int, file_bytes: int) -> bytes
 
 @dataclass(frozen=True, slots=True)
 class FileHeader:
-    """The checked content of block 0 of a journal file."""
+    """The decoded header of a journal file, which is stored in the file's first block."""
 
     version: int
     journal_id: int
@@ -220,7 +226,7 @@ class FileHeader:
 
 
 def decode_file_header(block: bytes) -> FileHeader | None:
-    """Decode block 0 of a journal file. Return None if it is not a valid header."""
+    """Decode the header in a journal file's first block. Return None if the header is not valid."""
     if len(block) < _FILE_HEADER.size:
         return None
     magic, crc, version, journal_id, sequence, file_bytes = _FILE_HEADER.unpack_from(block)

@@ -51,7 +51,7 @@ FLUSH_BYTES_MAX: Final = 8 << 20
 
 @dataclass(frozen=True, slots=True)
 class JournalSettings:
-    """Sizes of the journal."""
+    """The size and the number of the journal's files, and when an idle journal writes a MARK frame."""
 
     file_bytes: int = 64 << 20
     """The size of one file, a multiple of 4 KiB."""
@@ -72,7 +72,7 @@ class JournalSettings:
 
 @dataclass(slots=True, eq=False)
 class PendingFrame:
-    """A frame that is not durable yet. `lsn` is 0 until its flush begins."""
+    """A journal frame that is not durable yet. `lsn` is 0 until the frame's flush begins."""
 
     kind: FrameKind
     group_id: int
@@ -102,6 +102,8 @@ class JournalCounters:
 
 @dataclass(slots=True)
 class _CurrentFile:
+    """The journal file that is being written, with the byte position of the next flush."""
+
     open_file: OpenJournalFile
     salt: int
     write_position: int = field(default_factory=journal_file.first_frame_offset)
@@ -120,7 +122,7 @@ class Journal:
         on_failed: Callable[[StorageFailed], None],
         may_grow: Callable[[], bool] = lambda: True,
     ) -> None:
-        """`may_grow` returns whether the disk has room for an additional file."""
+        """Create the journal. `may_grow` returns whether the disk has room for another journal file."""
         self._journal_id = journal_id
         self._settings = settings
         self._on_flushed = on_flushed
@@ -163,12 +165,12 @@ class Journal:
         old_sequences: Sequence[int],
         released_below: int = 0,
     ) -> int:
-        """Start a fresh, durable file after `old_sequences`, and return its sequence number.
+        """Durably create the journal file that follows `old_sequences`, and return its sequence number.
 
-        The checksum chain continues from the last frame that was read (`previous_crc32c`), so that
-        an older checkpoint can still be replayed across this restart. Old files below
-        `released_below` may be recycled for the new file. The others stay unchanged until
-        `release_below` releases them. Nothing is flushed before `start`. Raises OSError.
+        The checksum chain continues from `previous_crc32c`, the checksum of the last frame that
+        recovery read, so that an older checkpoint can still be replayed across this restart. An old
+        file below `released_below` may be recycled as the new file. The other old files stay unchanged
+        until `release_below` releases them. Nothing is flushed before `start`. Raises OSError.
         """
         self._last_lsn = self._durable_lsn = self._marked_lsn = next_lsn - 1
         self._previous_crc = previous_crc32c
@@ -177,12 +179,15 @@ class Journal:
         return first.sequence
 
     def start(self) -> None:
-        """Start to flush, and to prepare the next file."""
+        """Start the background tasks that flush queued frames and prepare the next journal file."""
         self._flusher = start_background(self._run_flusher(), "journal flusher")
         self._file_supply.start()
 
     async def stop(self) -> None:
-        """Flush all pending frames and a final MARK, then close. After a failure, only close."""
+        """Flush all queued frames and a final MARK frame, and close the files.
+
+        If the journal has failed, nothing is flushed.
+        """
         if self._flusher is not None:
             self._stopping = True
             self._flusher_wakeup.notify()
@@ -196,7 +201,7 @@ class Journal:
 
     @property
     def last_lsn(self) -> int:
-        """LSN of the last frame that was put into a flush."""
+        """The LSN of the newest frame that is flushed or is being flushed."""
         return self._last_lsn
 
     @property
@@ -206,19 +211,19 @@ class Journal:
 
     @property
     def pending_bytes(self) -> int:
-        """Bytes of the frames that no flush has taken yet."""
+        """The total size of the frames that are queued for a flush."""
         return self._pending_bytes
 
     @property
     def free_bytes(self) -> int:
-        """Bytes that can be journalled before a file must be released."""
+        """How many more bytes the journal can take before a checkpoint must release one of its files."""
         current = self._current_file
         left = self._settings.file_bytes - current.write_position if current is not None else 0
         return left + self._file_supply.unused_count * (self._settings.file_bytes - BLOCK_BYTES)
 
     @property
     def live_bytes(self) -> int:
-        """Bytes of the files that no checkpoint has released."""
+        """The total size of the journal files that no checkpoint has released yet."""
         current = self._current_file
         last = current.write_position if current is not None else 0
         return max(0, self._file_supply.live_count - 1) * self._settings.file_bytes + last
@@ -234,11 +239,14 @@ class Journal:
         self._flusher_wakeup.notify()
 
     def file_holding(self, lsn: int) -> int:
-        """Return the sequence number of the file that holds, or will hold, the frame."""
+        """Return the sequence number of the file that holds, or will hold, the frame with this LSN."""
         return self._file_supply.file_holding(lsn)
 
     def first_lsn_of(self, sequence: int) -> int:
-        """Return the LSN of the first frame, written or not, of a live file of this process."""
+        """Return the LSN with which the journal file of this sequence number begins, or will begin.
+
+        The file must have been started by this process, and must not be released yet.
+        """
         return self._file_supply.first_lsn_of(sequence)
 
     def release_below(self, sequence: int) -> None:
@@ -254,13 +262,13 @@ class Journal:
 
     @property
     def last_pending(self) -> PendingFrame | None:
-        """The newest frame that no flush has taken yet."""
+        """The newest frame that is queued for a flush, or None."""
         return self._pending_frames[-1] if self._pending_frames else None
 
     def switch_file(self) -> None:
-        """Make the next flush go to the spare file, even if the current file has room.
+        """Make the next flush begin a new journal file, even if the current file has room.
 
-        If no frames are pending, that flush holds only a MARK.
+        If no frames are queued, that flush holds only a MARK frame.
         """
         self._switch_due = self._mark_due = True
         self._flusher_wakeup.notify()

@@ -34,7 +34,7 @@ ZeroingPacer = Callable[[DiskFile], Awaitable[None]]
 
 @dataclass(frozen=True, slots=True)
 class OpenJournalFile:
-    """A file that is ready for frames from its second block on."""
+    """An open journal file with its sequence number. Its header is written, so it can take frames."""
 
     sequence: int
     file: DiskFile
@@ -147,10 +147,11 @@ def first_frame_offset() -> int:
 
 
 async def rewrite_durably(disk: Disk, sequence: int, position: int, data: bytes) -> None:
-    """Durably rewrite the same bytes at the same position. Raises OSError.
+    """Write bytes that were read from a journal file back to the same place, and make them durable.
 
-    A flush that was reported durable is already on the disk, and stays intact however much of this
-    write survives a crash. A flush that was not durable may become so.
+    After a process was killed, such bytes may exist only in the page cache. Bytes that were already on
+    the disk stay intact even if a crash interrupts this write, because they do not change. Raises
+    OSError.
     """
     file = await disk.open(path_of(sequence), journal=True)
     try:

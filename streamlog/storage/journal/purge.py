@@ -54,8 +54,10 @@ class JournalPurger:
         disk_is_full: Callable[[], bool],
         on_failed: Callable[[StorageFailed], None],
     ) -> None:
-        """`checkpoint` takes a checkpoint, and must tolerate cancellation. `first_needed_file` returns the
-        sequence number of the first file that a retained checkpoint needs.
+        """Create the purger. `checkpoint` takes a checkpoint, and must tolerate cancellation.
+
+        `first_needed_file` returns the sequence number of the oldest journal file that recovery from
+        one of the kept checkpoints would read.
         """
         self._disk = disk
         self._journal = journal
@@ -78,12 +80,12 @@ class JournalPurger:
         """The number of purges that this process has completed."""
 
     def start(self) -> None:
-        """Start the task. Requests wait for one interval, as if a purge had just ended."""
+        """Start the background task. The first requested purge waits for one interval from now."""
         if self._failure is None:
             self._task = start_background(self._run(), "journal purges")
 
     async def stop(self) -> None:
-        """Abandon the purge in progress. The next start requests another one."""
+        """Stop the background task, and abandon a running purge, which a restart repeats."""
         self.fail(StorageFailed("purging the journal", "the store has stopped"))
         if self._task is not None:
             await asyncio.wait([self._task])
@@ -111,7 +113,10 @@ class JournalPurger:
         return any(topic_id in topics or None in topics for topics in owed)
 
     async def purge(self) -> None:
-        """Purge without waiting for the interval, and return when done. Raises StorageFailed."""
+        """Erase the journal's old frames now, ignoring the interval between purges, and return when done.
+
+        Raises StorageFailed.
+        """
         self._requested.set()
         self._urgent.set()
         await self._next_purge_done.wait()
@@ -168,7 +173,11 @@ class JournalPurger:
         await self._disk.sync_directory(journal_file.DIRECTORY)
 
     async def _do_next_step(self, newest_stale: int) -> None:
-        """Take the next step towards zeroing the newest stale file."""
+        """Take one step towards zeroing the journal files up to the sequence number `newest_stale`.
+
+        The step switches to a new file, takes a checkpoint, or waits for the background work on the
+        files.
+        """
         files = self._journal.files
         current = files.current_sequence
         first_needed_file = self._first_needed_file()
@@ -191,7 +200,10 @@ class JournalPurger:
             await self._wait_until("old files to be zeroed", lambda: files.newest_stale is None)
 
     async def _wait_until(self, step: str, condition: Callable[[], bool]) -> None:
-        """Poll the condition. Purges are rare, and polling keeps them out of the flush's code."""
+        """Poll `condition` until it is true. `step` tells operators what the purge is waiting for.
+
+        Purges are rare, and polling spares the journal's flush code from having to notify them.
+        """
         self._step = step
         pause_s = _PAUSE_MIN_S
         while not condition():

@@ -54,7 +54,7 @@ class ScannedFrame:
 
 @dataclass(frozen=True, slots=True)
 class JournalGap:
-    """A range of frames, [first_lsn, resumed_lsn), that were durable and cannot be read."""
+    """Journal frames with the LSNs [first_lsn, resumed_lsn) that were durable but are unreadable."""
 
     first_lsn: int
     resumed_lsn: int
@@ -64,6 +64,8 @@ class JournalGap:
 
 @dataclass(frozen=True, slots=True)
 class _Flush:
+    """The frames that the journal wrote with one fsync, as they were read back from its file."""
+
     mark: FlushMark
     mark_header: FrameHeader
     frames: tuple[ScannedFrame, ...]
@@ -84,7 +86,7 @@ class FlushLocation:
 
 
 class JournalFileReader:
-    """Reads journal files for the scan and the replay, with one read-ahead window."""
+    """Reads journal files during recovery, through one read-ahead buffer."""
 
     def __init__(self, disk: Disk) -> None:
         self._disk = disk
@@ -131,12 +133,15 @@ class JournalFileReader:
 
 
 class JournalScan:
-    """Iterates over the flushes, beginning at the first frame of the first file."""
+    """Reads the journal at startup, one flush (the frames of one fsync) at a time, in order."""
 
     def __init__(
         self, files: JournalFileReader, journal_id: int, sequences: Sequence[int], first_lsn: int
     ) -> None:
-        """`sequences` must ascend. `first_lsn` is the LSN of the first frame of the first file."""
+        """Prepare to scan the journal files with these sequence numbers, which must ascend.
+
+        `first_lsn` is the LSN of the first frame of the first file.
+        """
         self._files = files
         self._journal_id = journal_id
         self._sequences = list(sequences)
@@ -160,11 +165,11 @@ class JournalScan:
         return self._previous_crc or 0
 
     async def find_damage_beyond_end(self) -> str | None:
-        """Return why the finished scan may have missed flushes, or None if nothing suggests that.
+        """Describe any damage to journal files at or after the end of the scan, or return None.
 
-        A file has its header and full size before it gets its name, and it gets its name before the
-        next file does. A bad header, a short file or a missing file, at or after the end of the
-        scan, is therefore damage. It may have destroyed flushes of which there is no other trace.
+        A journal file gets its header and full size before its final name, and files are named in
+        order. A crash therefore cannot explain a bad header, a short file or a missing file. Such
+        damage may have destroyed flushes of which there is no other trace.
         """
         following = None
         for sequence in self._sequences[self._file_index :]:
@@ -181,7 +186,7 @@ class JournalScan:
         return None
 
     async def read_file_header(self, sequence: int) -> FileHeader | None:
-        """Return a file's header, or None if it is damaged or names another sequence or journal."""
+        """Return a journal file's header, or None if it is damaged or belongs to another file."""
         found = decode_file_header(await self._files.first_block(sequence))
         if found is None or found.sequence != sequence or found.journal_id != self._journal_id:
             return None
@@ -213,7 +218,7 @@ class JournalScan:
         return flush.frames
 
     def _track_unproven_flush(self, flush: _Flush) -> None:
-        """Remember this flush as possibly not durable, and forget the flushes that its MARK covers."""
+        """Add this flush to `unproven_flushes`, and remove the earlier flushes that it proves durable."""
         durable_lsn = flush.mark.durable_lsn
         self.unproven_flushes = [
             place for place in self.unproven_flushes if place.last_lsn > durable_lsn
@@ -228,10 +233,10 @@ class JournalScan:
         )
 
     async def _continue_in_next_file(self) -> bool:
-        """Move to a later file that begins exactly where the last flush ended, if there is one.
+        """Continue the scan in the later journal file that holds the next flush, if there is such a file.
 
-        Files in between are empty, because a spare is prepared ahead and every restart begins a new
-        file.
+        The files in between are empty, because files are prepared in advance and every restart begins a
+        new file.
         """
         first = journal_file.first_frame_offset()
         for index in range(self._file_index + 1, len(self._sequences)):
@@ -243,7 +248,10 @@ class JournalScan:
         return False
 
     async def _resume_after_gap(self) -> None:
-        """Resume the scan at a MARK that proves corruption. End the scan if there is none."""
+        """Skip an unreadable flush, if a later MARK frame says that the flush had been durable.
+
+        The skipped frames are recorded in `gaps`. Without such a MARK frame, the journal ends here.
+        """
         lost_in = self._sequences[self._file_index]
         lost_at = self._byte_position
         at = self._byte_position + BLOCK_BYTES
@@ -285,7 +293,7 @@ class JournalScan:
         return None if mark is None else (found[0], mark)
 
     async def _read_flush(self, sequence: int, at: int) -> _Flush | None:
-        """Return the flush at a block, or None unless all of it passes its checks."""
+        """Return the flush at byte `at` of a journal file, or None if any of it fails a check."""
         found = await self._read_mark(sequence, at)
         if found is None:
             return None

@@ -74,9 +74,10 @@ _VERIFY_BYTES: Final = 4 << 20
 
 @dataclass(frozen=True, slots=True)
 class RecoveredGroup:
-    """A recovered Raft group with its fsynced log.
+    """One Raft group's state and fsynced log, as recovery has rebuilt them at startup.
 
-    `segments` is None if a snapshot install is needed, or if nothing is left of a lost group.
+    `segments` is None if the log is unusable: either a snapshot install must replace it, or the replica
+    is lost and none of its log is left.
     """
 
     replay: GroupReplay
@@ -114,7 +115,7 @@ class RecoveryResult:
     replayed_frames: int
 
     def log_findings(self, *, unclean: bool) -> None:
-        """Log the findings, because a node that resumes serving must not hide what it lost.
+        """Log what recovery replayed and found damaged, so that a restarted node never hides lost data.
 
         `unclean` says that the previous shutdown was not clean.
         """
@@ -154,12 +155,12 @@ class RecoveryResult:
 
 
 class StoreRecovery:
-    """Runs the recovery of one data directory, once."""
+    """Rebuilds all logs of a data directory at startup, from its checkpoint and journal. Use it once."""
 
     def __init__(
         self, disk: Disk, journal_id: int, logs: SegmentLogFactory, *, heard_lsn: int = 0
     ) -> None:
-        """`heard_lsn` is the LSN up to which other nodes know that this journal was durable."""
+        """Prepare the recovery. `heard_lsn` is the highest durable LSN that peers saw from this node."""
         self._lsn_known_to_peers = heard_lsn
         self._disk = disk
         self._journal_id = journal_id
@@ -259,9 +260,9 @@ class StoreRecovery:
     async def _rewrite_unproven(
         self, loaded: checkpoint.LoadedCheckpoint, scan: JournalScan
     ) -> int:
-        """Durably rewrite the flushes and the checkpoint that may exist only in the page cache.
+        """Durably rewrite the last journal flushes and the checkpoint, which may not be fsynced yet.
 
-        This must happen before recovery acts on them. Return the newest checkpoint generation.
+        Recovery must do this before it changes any file. Return the newest checkpoint's generation.
         """
         for place in scan.unproven_flushes:
             data = await self._files.read(place.file_sequence, place.position, place.length)
@@ -329,17 +330,20 @@ class StoreRecovery:
             self._deleted_groups[group_id] = None
 
     def _gap_after_journal_end(self, scan: JournalScan, begin_lsn: int) -> tuple[JournalGap, ...]:
-        """Return the gap after the journal's end, if the checkpoint proves that more was durable."""
+        """Return the frames that are missing from the journal's end, as a tuple of at most one gap.
+
+        Frames are missing if the checkpoint names an LSN that the scan of the journal did not reach.
+        """
         proven = max([begin_lsn, *(g.covered_lsn for g in self._groups.values())])
         if proven < scan.next_lsn:
             return ()
         return (JournalGap(scan.next_lsn, proven + 1, journal_file.DIRECTORY, 0),)
 
     def _mark_lost_if_outdated(self, next_lsn: int, outdated_lsn: int) -> str | None:
-        """Mark all groups as lost if the directory is an old copy, and return the reason or None.
+        """Mark all replicas as lost if the data directory is an old copy. Return the reason, or None.
 
-        It is an old copy if other nodes know of a later LSN than the journal has, or if an earlier
-        process recorded that they did (`outdated_lsn`).
+        The directory is an old copy if other nodes know of a later LSN than its journal has, or if an
+        earlier run of this node recorded such an LSN (`outdated_lsn`).
         """
         self._lsn_known_to_peers = max(self._lsn_known_to_peers, outdated_lsn)
         if not outdated_lsn and self._lsn_known_to_peers < next_lsn:
@@ -353,7 +357,7 @@ class StoreRecovery:
         return reason
 
     def _mark_lost_by_gap(self, gap: JournalGap) -> None:
-        """Mark as lost every group whose frames may have been in the gap."""
+        """Mark as lost each replica whose writes may have been in these unreadable journal frames."""
         for group in self._groups.values():
             if group.covered_lsn < gap.resumed_lsn - 1:
                 group.mark_lost(
@@ -400,7 +404,7 @@ class StoreRecovery:
         return RecoveredGroup(replay, state, segments, damage)
 
     async def _open_segment_log(self, replay: GroupReplay) -> SegmentLog:
-        """Open the trusted part of the group's files, and append the entries from the journal.
+        """Open the valid part of a Raft group's segment files, and append the rest from the journal.
 
         Raises LogCorrupt.
         """
@@ -440,7 +444,10 @@ class StoreRecovery:
     async def _verify_reference(
         self, segments: SegmentLog, replay: GroupReplay, expected: storage_pb2.SegmentReference
     ) -> None:
-        """Raise LogCorrupt unless the bytes of a large append match its reference."""
+        """Check a large append in a segment file against the length and CRC that the journal has for it.
+
+        Raises LogCorrupt if they differ.
+        """
         begin = Position(expected.begin.end_offset)
         end = Position(expected.end.end_offset)
         crc = 0
@@ -508,7 +515,10 @@ class StoreRecovery:
 
 
 def _is_newer_replica(created: GroupCreation | None, group: GroupReplay) -> bool:
-    """Return whether `created` is a newer replica than `group`, whose deletion fell into a gap."""
+    """Return whether `created` is a newer replica that has replaced the lost replica `group`.
+
+    The deletion of the old replica was then in an unreadable part of the journal.
+    """
     return (
         created is not None
         and group.lost_reason is not None
@@ -537,9 +547,9 @@ def _check_terms(segments: SegmentLog, replay: GroupReplay, end: Position) -> No
 
 
 def _start_within_trusted_end(replay: GroupReplay, trusted: SegmentCheckpoint) -> LogPosition:
-    """Return the log's start, or the trusted end of its files if that is lower.
+    """Return the position at which to open a log: its start, or the end of its valid files if lower.
 
-    In the second case the files below the start still exist, because they are removed only when a
+    In the second case the files below the start still exist, because they are removed only once a
     checkpoint reaches the start.
     """
     return min((replay.start, trusted.end), key=lambda position: position.end)

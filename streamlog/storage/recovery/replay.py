@@ -67,7 +67,7 @@ _LOG_FRAME_KINDS: Final = frozenset(
 
 @dataclass(frozen=True, slots=True)
 class JournalledEntries:
-    """A run of entries whose bytes are in one journal frame."""
+    """Consecutive Raft entries that one journal frame holds, with their location in the journal."""
 
     begin: LogPosition
     end: LogPosition
@@ -90,7 +90,7 @@ class GroupReplay:
     """The state of one Raft group while its journal frames are replayed in memory."""
 
     def __init__(self, creation: GroupCreation, covered_lsn: int, codec: EntryCodec) -> None:
-        """Start with a newly created group that is in no checkpoint."""
+        """Begin the replay with the empty state of a new Raft group, which no checkpoint lists yet."""
         self.creation = creation
         self._codec = codec
         self.covered_lsn = covered_lsn
@@ -123,7 +123,7 @@ class GroupReplay:
     def from_checkpoint(
         message: storage_pb2.GroupCheckpoint, begin_lsn: int, codec: EntryCodec
     ) -> GroupReplay:
-        """Start with a group's state from a checkpoint."""
+        """Return a replay that begins with the state that a checkpoint has stored for a Raft group."""
         covered_lsn = max(message.lsn, begin_lsn)
         group = GroupReplay(group_creation_from_proto(message.creation), covered_lsn, codec)
         group.generation = message.generation
@@ -156,7 +156,7 @@ class GroupReplay:
             self.damage = reason
 
     def mark_lost(self, reason: str) -> None:
-        """Mark the group as lost, because unreadable frames may have belonged to it."""
+        """Mark the replica as lost, as unreadable journal frames may have held its votes or entries."""
         self._is_after_gap = True
         if self.lost_reason is None:
             self.lost_reason = reason
@@ -196,10 +196,11 @@ class GroupReplay:
                 raise AssertionError("marks belong to no group")
 
     def _resume_if_contiguous(self, frame: ScannedFrame) -> bool:
-        """Return whether a frame after a gap continues the known log, and unfreeze the log if so.
+        """Return whether a frame after unreadable journal frames appends exactly at the log's known end.
 
-        This relies on Raft's log matching property: two logs with an entry of the same term and the
-        same end are identical below it.
+        If so, the log has lost no entries, and its replay resumes. This relies on Raft's log matching
+        property: two logs with an entry of the same term and the same end are identical below that
+        entry.
         """
         match frame.header.kind:
             case FrameKind.APPEND:
@@ -304,5 +305,5 @@ class GroupReplay:
 
 
 def decode_creation(frame: ScannedFrame) -> GroupCreation:
-    """Decode the content of a CREATED frame."""
+    """Return the parameters of a new Raft group, from the journal frame that recorded its creation."""
     return group_creation_from_proto(membership_pb2.GroupCreation.FromString(frame.content))

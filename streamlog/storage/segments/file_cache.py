@@ -22,6 +22,8 @@ OPEN_FILES_MAX: Final = 512
 
 
 class _OpenFile:
+    """An open file in the cache, with its number of users and whether it needs an fsync."""
+
     __slots__ = ("dirty", "file", "forgotten", "users")
 
     def __init__(self, file: DiskFile) -> None:
@@ -52,7 +54,7 @@ class FileCache:
 
     @property
     def open_count(self) -> int:
-        """Files that are open, or being opened or closed."""
+        """The number of file descriptors in use, including those of files being opened or closed."""
         return self._open_count
 
     def get_if_open(self, path: str) -> DiskFile | None:

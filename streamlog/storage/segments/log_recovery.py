@@ -37,10 +37,10 @@ from streamlog.storage.segments.segment_log import SegmentLog
 async def open_log(
     directory: SegmentDirectory, start: LogPosition, checkpoint: SegmentCheckpoint
 ) -> SegmentLog:
-    """Open the log up to the checkpoint. Data above it is cut before the first write.
+    """Open a segment log as far as the checkpoint covers it. Later data is cut off before any write.
 
-    Raises LogCorrupt if data that the checkpoint covers is missing or fails a check, UnknownVersion
-    for files of a newer format, or OSError.
+    Raises LogCorrupt if data that the checkpoint covers is missing or fails a check, UnknownVersion for
+    files of a newer format, or OSError.
     """
     log = SegmentLog(directory, start)
     bases = await _classify_files(log, checkpoint)
@@ -105,7 +105,7 @@ async def _classify_files(log: SegmentLog, checkpoint: SegmentCheckpoint) -> lis
 
 
 async def _restore_state(log: SegmentLog, bases: list[int], checkpoint: SegmentCheckpoint) -> int:
-    """Restore the newest valid saved state, and return its end offset."""
+    """Load the log's state from its newest valid `.state` file, and return that file's offset."""
     state, end = await log.saved_states.load_newest(0, checkpoint.end.end) or (LogState(), 0)
     log.saved_states.truncate(end)  # Any newer state is damaged.
     if end == 0 and bases and bases[0] != 0:
@@ -117,7 +117,11 @@ async def _restore_state(log: SegmentLog, bases: list[int], checkpoint: SegmentC
 async def _open_segments(
     log: SegmentLog, bases: list[int], checkpoint: SegmentCheckpoint, state_end: int
 ) -> None:
-    """Add the segments to the log. Scan the last one, and any that the saved state does not cover."""
+    """Open the segment files at these base offsets, and add them to the log.
+
+    The last segment is scanned frame by frame. So is each segment that the restored log state, which
+    ends at `state_end`, does not cover.
+    """
     directory = log.directory
     for base, end in zip(bases, [*bases[1:], checkpoint.end.end], strict=False):
         if end <= state_end and base != bases[-1]:
@@ -139,7 +143,7 @@ def _apply_or_check_frame(
 
 
 async def _restore_start(log: SegmentLog) -> None:
-    """Compute the state of the prefix below the start, and align the start to a batch boundary."""
+    """Round the log's start down to a batch boundary, and compute the terms and producers there."""
     start = log.start
     if start.end == 0:
         state = LogState()

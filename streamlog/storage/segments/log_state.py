@@ -63,7 +63,10 @@ _new_tuple: Final = tuple.__new__
 
 
 class ProducerBatch(NamedTuple):
-    """One of a producer's last batches; all four bounds are inclusive."""
+    """The sequence numbers and offsets of a recent batch of an idempotent producer, to detect retries.
+
+    The last sequence number and the last offset are inclusive.
+    """
 
     base_sequence: int
     last_sequence: int
@@ -88,7 +91,7 @@ class ProducerUndo(NamedTuple):
 
 
 class StateUndo(NamedTuple):
-    """The changes that `apply` made, kept so that a truncation can undo them."""
+    """The changes that one appended batch made to a `LogState`, which a truncation may have to undo."""
 
     data_end: int
     producer: ProducerUndo | None
@@ -97,7 +100,7 @@ class StateUndo(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class FreshBatch:
-    """The result of a sequence check for a producer's next batch, which should be appended."""
+    """The result of a sequence check if the batch is not a duplicate and should be appended."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -209,27 +212,30 @@ class LogState:
         return self._data_end
 
     def known_transactions(self) -> LogTransactions | None:
-        """Return `transactions`. Raises StreamlogError(OVERLOADED) while they are being rebuilt."""
+        """Return the log's open and aborted transactions, or None if the log has never had a transaction.
+
+        Raises StreamlogError(OVERLOADED) while the state is being rebuilt after a truncation.
+        """
         if self.transactions is not None and not self.exact:
             raise _rebuilding_error()
         return self.transactions
 
     def producers(self) -> Mapping[int, ProducerTableEntry]:
-        """Return the producer table, which the caller must not keep."""
+        """Return each producer's epoch and recent batches. The mapping is live, so do not keep it."""
         return self._producers
 
     def producer(self, producer_id: int) -> ProducerTableEntry | None:
         return self._producers.get(producer_id)
 
     def term_of(self, offset: int) -> int:
-        """Return the term of the batch that holds `offset`, or 0 if it precedes the term table."""
+        """Return the Raft term of the batch that holds `offset`, or 0 if it is too old to be known."""
         found = bisect_right(self._term_starts, offset) - 1
         return self._terms[found] if found >= 0 else 0
 
     def apply(self, header: BatchHeader, buffer: bytes, at: int = 0) -> StateUndo | None:
-        """Apply an appended batch, whose frame begins at byte `at` of the buffer.
+        """Update the terms, producers and transactions for the appended batch at byte `at` of the buffer.
 
-        Return its undo record, or None while the state is not exact.
+        Return what `undo` needs to revert the update, or None while the state is being rebuilt.
         """
         if not self._terms or header.term != self._terms[-1]:
             invariant(header.term > self.last_term, "terms ascend", term=header.term)
@@ -292,9 +298,10 @@ class LogState:
         return _new_tuple(ProducerUndo, (producer_id, before, evicted))
 
     def undo(self, undo: StateUndo | None) -> None:
-        """Revert the newest `apply`, or call `forget` if there is no undo record.
+        """Revert the changes that the newest batch made to the producers, transactions and `data_end`.
 
-        This does not revert the terms and the orders. `truncate` does.
+        If `undo` is None, those changes are unknown, and the state must be rebuilt from the files. The
+        terms and the cleaning orders are reverted separately, by `truncate`.
         """
         if not self.exact:
             return
@@ -315,13 +322,13 @@ class LogState:
         self._are_producers_unsorted = True
 
     def truncate(self, end: int) -> None:
-        """Forget the terms and the orders that begin at or above `end`."""
+        """Forget the Raft terms and the cleaning orders that begin at or above `end`."""
         del self.orders[self._count_orders_below(end) :]
         keep = bisect_left(self._term_starts, end)
         del self._terms[keep:], self._term_starts[keep:]
 
     def forget_below(self, start: int) -> None:
-        """Forget the terms, orders and aborted transactions that ended before the new start."""
+        """Forget the terms, cleaning orders and aborted transactions before the log's new start."""
         self.forget_aborted_below(start)
         if below := self.orders[: self._count_orders_below(start)]:
             # The object store may have yet to carry out an erasure that has left the log.
@@ -331,7 +338,10 @@ class LogState:
         del self._terms[:first], self._term_starts[:first]
 
     def forget_aborted_below(self, start: int) -> None:
-        """Forget the aborted transactions before the log's start. `undo` and `adopt` restore some."""
+        """Forget the aborted transactions that ended before the log's start.
+
+        This may be needed again after `undo` or `adopt`, which can bring such transactions back.
+        """
         if self.transactions is not None:
             self.transactions = self.transactions.without_aborted_below(start)
 
@@ -339,12 +349,18 @@ class LogState:
         return bisect_left(self.orders, position, key=lambda order: order.position)
 
     def forget(self) -> None:
-        """Discard everything but the terms and orders, because a truncation was too deep to undo."""
+        """Mark the producers and transactions as unknown, after a truncation that `undo` cannot revert.
+
+        They must then be rebuilt from the files. The terms and the cleaning orders stay valid.
+        """
         self._producers = {}
         self.exact = False
 
     def adopt(self, rebuilt: LogState) -> None:
-        """Take everything but the terms and orders from a state that was rebuilt up to the same end."""
+        """Take the producers, transactions and `data_end` from a state that was rebuilt from the files.
+
+        `rebuilt` must end at the same position as this state.
+        """
         self._producers = rebuilt._producers
         self._are_producers_unsorted = rebuilt._are_producers_unsorted
         self._data_end, self.transactions = rebuilt._data_end, rebuilt.transactions
@@ -393,15 +409,16 @@ class LogState:
         raise _out_of_order_error(producer_id, epoch, base_sequence, expected)
 
     def _is_epoch_confirmed(self, producer_id: int, epoch: int) -> bool:
-        """Return whether a coordinator has confirmed this epoch for an open transaction.
+        """Return whether the producer has an open transaction that a coordinator began with this epoch.
 
-        That overrides a higher epoch in the table, because any writer can put one in a plain batch.
+        Such an epoch overrides a higher one in the producer table, because any client can write any
+        epoch in a batch outside a transaction.
         """
         found = (self.transactions or NO_TRANSACTIONS).open.get(producer_id)
         return found is not None and found.epoch == epoch
 
     def freeze(self, end_offset: int) -> FrozenLogState | None:
-        """Return a copy of the current state, or None while it is being rebuilt."""
+        """Return an immutable copy of this state, or None while the state is being rebuilt."""
         if not self.exact:
             return None
         producers = dict(self._producers)
@@ -424,7 +441,7 @@ class LogState:
 
 
 def thaw_log_state(frozen: FrozenLogState) -> LogState:
-    """Return a mutable state that continues from a frozen one."""
+    """Return a mutable `LogState` with the contents of a `FrozenLogState`."""
     return LogState(
         frozen.terms, frozen.producers, frozen.data_end, frozen.orders, frozen.transactions
     )

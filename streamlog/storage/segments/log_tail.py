@@ -31,7 +31,10 @@ FRAME_OVERHEAD_BYTES: Final = 400
 
 @dataclass(slots=True, eq=False)
 class TailFrame:
-    """One frame in memory. The `..._before` values are from before it was appended."""
+    """One of a log's newest frames, held in memory, with what a truncation needs to undo its append.
+
+    The `..._before` fields hold the segment index's values from before the append.
+    """
 
     segment_base: int
     position: int
@@ -46,7 +49,10 @@ class TailFrame:
 
 
 class TailMemory:
-    """The node's memory budget for the written frames of all tails, evicted in FIFO order."""
+    """Limits the memory in which all logs of a node cache frames that are already written to files.
+
+    The oldest frames are evicted first.
+    """
 
     def __init__(self, limit_bytes: int = TAIL_BYTES_MAX) -> None:
         self.limit_bytes = limit_bytes
@@ -54,7 +60,7 @@ class TailMemory:
         self._written_frames: deque[tuple[LogTail, TailFrame]] = deque()
 
     def add(self, tail: LogTail, frames: Sequence[TailFrame]) -> None:
-        """Count a tail's newly written frames, and evict the oldest while over the budget."""
+        """Count one log's newly written frames, and evict the node's oldest while over the limit."""
         for frame in frames:
             self._written_frames.append((tail, frame))
             self.used_bytes += len(frame.frame) + FRAME_OVERHEAD_BYTES
@@ -65,7 +71,7 @@ class TailMemory:
                 self.forget(oldest)
 
     def forget(self, frame: TailFrame) -> None:
-        """Stop counting a written frame that has left its tail."""
+        """Release the memory of a written frame that its log no longer caches."""
         frame.is_in_tail = False
         self.used_bytes -= len(frame.frame) + FRAME_OVERHEAD_BYTES
         frame.frame = b""  # This queue or the tail's list may refer to the frame for a long time.
@@ -80,7 +86,7 @@ class LogTail:
         self._bases: list[int] = []
         self._first_index = 0
         self._first_unwritten_index = 0
-        """Frames below this index are written. Invariant: _head <= _written <= len(_frames)."""
+        """Frames below this index are written. It lies between `_first_index` and `len(_frames)`."""
         self.pending_bytes = self._written_bytes = 0
 
     @property
@@ -90,7 +96,7 @@ class LogTail:
 
     @property
     def first_unwritten(self) -> TailFrame | None:
-        """The oldest frame that is not written."""
+        """The oldest frame that is not yet written to its segment file."""
         return (
             self._frames[self._first_unwritten_index]
             if self._first_unwritten_index < len(self._frames)
@@ -157,10 +163,9 @@ class LogTail:
         return removed
 
     def read_frames(self, start: int, end: int, max_bytes: int) -> list[bytes]:
-        """Return frames from the one that holds `start`, which must be in the tail.
+        """Return the frames from the one that holds `start` to the last one that begins below `end`.
 
-        No frame begins at or above `end`. The first frame is returned even if it exceeds
-        `max_bytes`.
+        `start` must be in memory. The first frame is returned even if it exceeds `max_bytes`.
         """
         index = bisect_right(self._bases, start, self._first_index) - 1
         if index < self._first_index:
@@ -195,7 +200,7 @@ class LogTail:
         ]
 
     def drop_oldest(self, frame: TailFrame) -> None:
-        """Drop the oldest frame, because a budget is exceeded. TailMemory must then forget it."""
+        """Evict the oldest frame to save memory. The caller must then call `TailMemory.forget`."""
         invariant(
             self._first_index < self._first_unwritten_index
             and self._frames[self._first_index] is frame,

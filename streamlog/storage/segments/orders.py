@@ -24,9 +24,10 @@ from streamlog.v1 import batch_pb2
 
 
 class CompactionMark(NamedTuple):
-    """An offset up to which compaction was ordered, with the time of that order in Unix milliseconds.
+    """An offset up to which the leader has ordered compaction, and when (in Unix milliseconds).
 
-    Once all replicas are required to compact up to the offset, `since_ms` is when that requirement began.
+    Once every replica is required to have compacted up to the offset, `since_ms` changes to the time at
+    which that requirement began.
     """
 
     offset: Offset
@@ -35,7 +36,7 @@ class CompactionMark(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Erasure:
-    """Names the keys to erase by salted digests, so that the order does not store the keys again."""
+    """The keys whose records must be erased, as salted digests, so that the keys are not stored again."""
 
     salt: bytes
     digests: frozenset[bytes]
@@ -51,7 +52,10 @@ class Erasure:
 
 
 class TierStamp(NamedTuple):
-    """Identifies one attempt to change a tier. It is in the name of each object that is written."""
+    """Identifies one attempt of a leader to change a partition's objects in the object store.
+
+    The stamp is part of the name of each object that the attempt writes.
+    """
 
     term: int
     serial: int
@@ -60,7 +64,10 @@ class TierStamp(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Tier:
-    """A partition's records in the object store. `Tier` in storage.proto describes the fields."""
+    """A summary of a partition's records in the object store, which names the catalog of their objects.
+
+    `Tier` in storage.proto describes the fields.
+    """
 
     stamp: TierStamp
     end: Offset = Offset(0)
@@ -126,7 +133,10 @@ class CleaningOrder:
 
     @property
     def defines_start(self) -> bool:
-        """Whether cleaning orders define the partition's start, as records may lie below the Raft log."""
+        """Whether the partition's first offset comes from cleaning orders, instead of from the Raft log.
+
+        That is the case once old records may have moved to the history or to the object store.
+        """
         return self.rewrite_below > 0 or self.tier is not None
 
     @property
@@ -181,7 +191,7 @@ NO_ORDER: Final = CleaningOrder()
 
 
 def order_in_frame(header: BatchHeader, buffer: bytes, at: int) -> CleaningOrder | None:
-    """Return the order in the checked frame at byte `at`, or None if the frame is something else."""
+    """Return the cleaning order in the validated frame at byte `at`, or None if the frame holds none."""
     if not header.control:
         return None
     record = batch_pb2.ControlRecord.FromString(header.payload(buffer, at))
@@ -198,10 +208,10 @@ def split_at_segment_starts(frames: Sequence[bytes], entries: Sequence[EntryMeta
 
 
 def begins_segment(frame: bytes) -> bool:
-    """Return whether the frame is an order to rewrite everything before it.
+    """Return whether the frame must begin a new segment: it orders the rewrite of all earlier records.
 
-    Every replica begins a new segment with such an entry. It can then delete all segments that hold
-    the rewritten records, which an erasure depends on.
+    Each replica can then delete all segments that hold the rewritten records, which is necessary to
+    erase keys completely.
     """
     order = order_in_frame(read_header(frame), frame, 0)
     return order is not None and order.rewrite_below == order.position
@@ -216,14 +226,14 @@ def committed_order(orders: Sequence[CleaningOrder], commit_end: Position) -> Cl
 
 
 def pending_tier_erasures(orders: Sequence[CleaningOrder]) -> list[CleaningOrder]:
-    """Return the erasure orders that, according to the last order, the tier has yet to apply."""
+    """Return the cleaning orders whose erased keys have yet to be removed from the object store."""
     if not orders or (tier := orders[-1].tier) is None:
         return []
     return [o for o in orders if o.erasure and o.tier and o.position > tier.erased_through]
 
 
 class LogsToClean:
-    """The logs that a node's cleaner must visit, because they received or were opened with an order."""
+    """The logs that the node's cleaner must visit, because they may have a new cleaning order."""
 
     def __init__(self) -> None:
         self.since_ms: dict[GroupId, float] = {}
@@ -240,7 +250,7 @@ class LogsToClean:
         await self._added.wait()
 
     def take_all(self) -> dict[GroupId, float]:
-        """Remove and return the logs that were added since the last call, each with its `since_ms`."""
+        """Remove and return all listed logs, each with the monotonic time at which it was first added."""
         taken = self.since_ms
         self.since_ms = {}
         self._added.clear()

@@ -32,7 +32,7 @@ class RetentionPolicy:
 
 @dataclass(frozen=True, slots=True)
 class SegmentExtent:
-    """The properties of one segment that retention depends on."""
+    """The end, size and timestamps of one segment, from which retention decides whether to delete it."""
 
     end: int
     """Exclusive end offset."""

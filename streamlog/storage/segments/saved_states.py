@@ -20,7 +20,10 @@ from streamlog.storage.segments.segment_file import STATE_SUFFIX, file_name
 
 
 class SavedLogStates:
-    """A log's states by end offset, both saved ones and those waiting for `save_pending`."""
+    """Manages a log's `.state` files, each of which holds the terms and producers up to some offset.
+
+    It also keeps the states that are queued for `save_pending` to write.
+    """
 
     def __init__(self, directory: SegmentDirectory) -> None:
         self._directory = directory
@@ -28,7 +31,7 @@ class SavedLogStates:
         self._saved: dict[int, None] = {}
 
     def add(self, frozen: FrozenLogState) -> None:
-        """Queue a state to be saved with the next checkpoint."""
+        """Queue a log state to be written to a `.state` file at the next checkpoint."""
         self._pending[frozen.end_offset] = frozen
 
     def add_existing_file(self, end: int) -> None:
@@ -36,13 +39,13 @@ class SavedLogStates:
         self._saved[end] = None
 
     def truncate(self, end: int) -> None:
-        """Discard the states above `end`."""
+        """Discard the queued log states and `.state` files above `end`, after a truncation there."""
         for above in [e for e in (*self._pending, *self._saved) if e > end]:
             self._pending.pop(above, None)
             self._discard(above)
 
     async def save(self, end: int, content: bytes) -> None:
-        """Write a serialized state, which is durable on return. Raises OSError."""
+        """Durably write a serialized log state to the `.state` file for `end`. Raises OSError."""
         directory = self._directory
         path = directory.path_of(end, STATE_SUFFIX)
         disk = directory.resources.disk
@@ -51,7 +54,10 @@ class SavedLogStates:
         self._saved[end] = None
 
     async def save_pending(self) -> None:
-        """Write the queued states, and discard any that is truncated meanwhile. Raises OSError."""
+        """Write the queued log states to `.state` files. Raises OSError.
+
+        A new file is discarded again if the log was truncated below its offset during the write.
+        """
         for end, frozen in list(self._pending.items()):
             await self.save(end, frozen.serialize())
             if self._pending.get(end) is frozen:
@@ -61,9 +67,9 @@ class SavedLogStates:
         self._pending = self._pending or {}  # A dict that was emptied keeps its former size.
 
     async def load_newest(self, first: int, last: int) -> tuple[LogState, int] | None:
-        """Return the newest valid state that ends in [first, last] and its end, or None.
+        """Return the newest readable log state whose end offset is in [first, last], with that offset.
 
-        Raises UnknownVersion or OSError.
+        Return None if there is no such state. Raises UnknownVersion or OSError.
         """
         for end in sorted({*self._saved, *self._pending}, reverse=True):
             if first <= end <= last:
@@ -73,9 +79,10 @@ class SavedLogStates:
         return None
 
     async def delete_below(self, first: int, former_start: int) -> None:
-        """Remove the saved states below `first` or `former_start`, except the one at `first`.
+        """Remove the `.state` files that are no longer needed after the log's start has moved.
 
-        Raises OSError.
+        Those are the files below `first` or below `former_start`, except the file at `first`. Raises
+        OSError.
         """
         for end in [e for e in self._saved if e < first or first < e < former_start]:
             self._saved.pop(end, None)

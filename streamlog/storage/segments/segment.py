@@ -107,9 +107,9 @@ class Segment:
 
     @classmethod
     async def open(cls, directory: SegmentDirectory, base: int, end: int) -> Segment:
-        """Open a sealed segment from its header and size alone. Raises DamagedFile or OSError.
+        """Open an existing, complete segment, reading only its file's header and size.
 
-        Its frames are checked when they are read.
+        Its frames are checked later, when they are read. Raises DamagedFile or OSError.
         """
         path = directory.path_of(base)
         async with directory.resources.files.use_file(path) as file:
@@ -136,10 +136,10 @@ class Segment:
         position: int | None,
         visit: Callable[[BatchHeader, bytes], object],
     ) -> Segment:
-        """Open a segment and check all its frames up to `end`, where the file will later be cut.
+        """Open a segment and check its frames up to `end`. Later bytes are cut off before any write.
 
-        For the active segment, `position` is the byte position of `end`. For a sealed one it is
-        None. Raises the same errors as `scan_segment`.
+        `position` is the byte position of `end` for the active segment, and None for an older segment.
+        Raises the same errors as `scan_segment`.
         """
         async with directory.resources.files.use_file(directory.path_of(base)) as file:
             scanned = await scan_segment(
@@ -168,7 +168,7 @@ class Segment:
 
     @property
     def max_timestamp_ms(self) -> int | None:
-        """The largest timestamp of its data batches: NO_TIMESTAMP if it has none, None if unknown."""
+        """The segment's largest timestamp: NO_TIMESTAMP if it has no records, None if unknown."""
         if self.index is not None:
             return self.index.max_timestamp_ms
         if self.end == self.base:
@@ -187,13 +187,16 @@ class Segment:
         self.size += len(frame)
 
     def seal(self) -> None:
-        """Close the index. Nothing can be appended afterwards."""
+        """Mark the segment and its index as complete. Nothing can be appended afterwards."""
         assert self.index is not None
         self.index.seal(self.end, self.size)
         self.sealed = True
 
     async def write(self, position: int, frames: Sequence[bytes]) -> None:
-        """Write frames to the file, durable after the directory's `sync`. Raises OSError."""
+        """Write frames to the segment's file. Raises OSError.
+
+        They become durable with the next `SegmentDirectory.sync`.
+        """
         directory = self.directory
         buffers = list(frames)
         create = self.file_bytes == 0
@@ -330,9 +333,9 @@ class Segment:
     # Repair.
 
     async def stage_copy(self, fetch: FetchCopy) -> int:
-        """Write a copy of the sealed segment next to its file, and return the copy's size.
+        """Download another replica's copy of this segment to a temporary file, and return its size.
 
-        Raises LogCorrupt if the copy does not match this range, OSError, or whatever `fetch`
+        Raises LogCorrupt if the copy does not match this segment's range, OSError, or whatever `fetch`
         raises.
         """
         disk = self.directory.resources.disk
@@ -358,7 +361,7 @@ class Segment:
         return position
 
     async def replace_by_copy(self, size: int) -> None:
-        """Replace the file with the staged copy. Raises OSError.
+        """Replace the segment's file with the copy that `stage_copy` has downloaded. Raises OSError.
 
         The caller must have exclusive use of the log's files.
         """
@@ -375,7 +378,7 @@ class Segment:
         self.index, self.index_saved = None, False  # rebuilt from the file when needed
 
     async def remove_staged_copy(self) -> None:
-        """Remove a copy that is not used. Raises OSError."""
+        """Remove the temporary file that `stage_copy` wrote, if it exists. Raises OSError."""
         with suppress(FileNotFoundError):
             await self.directory.resources.disk.remove(self._staged_path)
 
@@ -388,7 +391,7 @@ class Segment:
             self.directory.obsolete_files[file_name(self.base, SEGMENT_SUFFIX)] = None
 
     async def delete(self) -> None:
-        """Remove the files. Raises OSError."""
+        """Remove the segment's file and its index files. Raises OSError."""
         for kind in (SEGMENT_SUFFIX, INDEX_SUFFIX, TIME_INDEX_SUFFIX):
             await self.directory.remove(file_name(self.base, kind))
 
@@ -487,7 +490,7 @@ class Segment:
 
     @property
     def _staged_path(self) -> str:
-        """The path of a staged copy. After a crash, recovery removes all files with this suffix."""
+        """The path of the temporary file that `stage_copy` writes. Recovery removes such files."""
         return f"{self.directory.path_of(self.base)}.{TEMPORARY_SUFFIX}"
 
     def _check_copy(self, entries: tuple[EntryMeta, ...], at: int) -> None:

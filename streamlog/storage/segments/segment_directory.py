@@ -21,7 +21,7 @@ from streamlog.storage.segments.segment_resources import SegmentResources, Setti
 
 
 class SegmentDirectory:
-    """The files of one generation of one log."""
+    """The directory that holds one log's segment files, with the state that those segments share."""
 
     def __init__(
         self,
@@ -31,8 +31,10 @@ class SegmentDirectory:
         settings: SettingsSource,
         slot_bits: int = 0,
     ) -> None:
-        """`settings` is called whenever a segment may be full, because topic settings can change
-        and a node opens its logs before it knows the topics.
+        """Describe the directory at `path`. `settings` returns the topic's current segment settings.
+
+        It is called whenever a segment may be full, because topic settings can change, and because a
+        node opens its logs before it knows the topics.
         """
         self.resources = resources
         self.path = path
@@ -69,7 +71,7 @@ class SegmentDirectory:
         self.obsolete_files.pop(name, None)
 
     async def sync(self) -> None:
-        """Fsync the files that were written, then the directory if names changed."""
+        """Fsync the files that were written, and then the directory if files were created or removed."""
         for name in list(self.unsynced_files):
             await self.resources.files.sync(f"{self.path}/{name}")
             self.unsynced_files.pop(name, None)
@@ -81,22 +83,27 @@ class SegmentDirectory:
             self.names_changed = False
 
     def has_entry(self, offset: int, term: int) -> bool:
-        """Return whether the log's entry at `offset` has this term, or its term is unknown.
+        """Return whether the log's entry at `offset` has this term. Return True if its term is not known.
 
-        Entries with the same offset and term are identical.
+        In Raft, two entries with the same offset and term are identical.
         """
         return self.state.term_of(offset) in {0, term}
 
     def check_term(self, header: BatchHeader, position: int = 0) -> None:
-        """Raise CorruptFrame, at `position`, if the frame's term differs from the log's there."""
+        """Raise CorruptFrame if the frame's term is not the one that the log has recorded for its offset.
+
+        `position` is the byte position to name in the error.
+        """
         base, _ = header.raft_positions()
         if not self.has_entry(base, header.term):
             known = self.state.term_of(base)
             raise CorruptFrame(position, f"is of term {header.term}, not {known}")
 
     def check_frame_identity(self, header: BatchHeader, base: int, position: int) -> None:
-        """Raise CorruptFrame, at `position`, unless the frame is the one that the log has at the
-        offset `base`."""
+        """Raise CorruptFrame unless the frame is of this log, begins at `base` and has the right term.
+
+        `position` is the byte position to name in the error.
+        """
         check_frame_belongs(header, self.identity, base, position)
         self.check_term(header, position)
 

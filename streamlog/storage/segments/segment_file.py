@@ -69,7 +69,7 @@ class SegmentInfo:
     """Wall clock of the node, Unix milliseconds."""
 
     def encode(self) -> bytes:
-        """Return the first 71 bytes of the file."""
+        """Return the serialized header, which is the first 71 bytes of a segment file."""
         identity = self.identity
         values = (
             SEGMENT_FORMAT_VERSION,
@@ -87,7 +87,7 @@ class SegmentInfo:
 
 @value_object
 class SegmentLocation:
-    """The location of a run of frames in a segment file."""
+    """The location of consecutive frames: their segment, their byte position and their length."""
 
     segment_base: Position
     """Base offset of the segment, which names its file."""
@@ -99,7 +99,7 @@ class SegmentLocation:
 
 @dataclass(frozen=True, slots=True)
 class SegmentCheckpoint:
-    """The end up to which a log was durable in its segment files at some moment."""
+    """A position up to which a log's segment files are fsynced, with its segment and byte position."""
 
     end: LogPosition
     segment_base: Position
@@ -148,12 +148,12 @@ def check_frame_belongs(
 
 
 def file_name(offset: int, suffix: str) -> str:
-    """Return the name of the log file with this offset and suffix."""
+    """Return the name of a segment, index or `.state` file, from its offset and suffix."""
     return f"{offset:020d}.{suffix}"
 
 
 def parse_file_name(name: str) -> tuple[int, str] | None:
-    """Return the offset and suffix in a file name, or None if it is not a log file's name."""
+    """Return the offset and suffix in the name of a segment, index or `.state` file, or else None."""
     number, _, suffix = name.partition(".")
     if suffix in _SUFFIXES and len(number) == 20 and number.isdecimal():
         return int(number), suffix

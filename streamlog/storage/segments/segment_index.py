@@ -63,7 +63,10 @@ class IndexHeader:
 
 
 class SegmentIndex:
-    """Both indexes of one segment, either built as the segment grows or loaded from files."""
+    """The sparse offset index and the time index of one segment.
+
+    They are either built as the segment grows, or loaded from their files.
+    """
 
     __slots__ = (
         "_interval",
@@ -95,7 +98,10 @@ class SegmentIndex:
         return 16 * (len(self.offsets) + len(self.timestamps)) + 512
 
     def append(self, base: int, position: int, frame: bytes, timestamp_ms: int | None) -> None:
-        """Index an appended frame. `timestamp_ms` is its largest, or None if it has no record."""
+        """Add an appended frame to the indexes.
+
+        `timestamp_ms` is the largest timestamp in the frame, or None if the frame has no records.
+        """
         begun = self.positions[-1]
         if position != begun and position - begun + len(frame) > self._interval:
             self._close_range(base, position)
@@ -135,20 +141,20 @@ class SegmentIndex:
         self.max_timestamp_ms = max_timestamp_ms
 
     def seal(self, end: int, position: int) -> None:
-        """Close the last range: the data ends at offset `end`, at `position`."""
+        """Complete the index of a segment that ends at the offset `end` and at the byte `position`."""
         invariant(not self.sealed, "an index is sealed once")
         if position != self.positions[-1]:
             self._close_range(end, position)
         self.sealed = True
 
     def find_range(self, offset: int) -> int:
-        """Return the number of the range with the frame that holds `offset`."""
+        """Return the number of the last index entry at or below `offset`, where a read must begin."""
         return max(0, bisect_right(self.offsets, offset) - 1)
 
     def find_time(self, timestamp_ms: int) -> int | None:
-        """Return the first offset of the range with the first batch that reaches `timestamp_ms`.
+        """Return the indexed offset from which to search for the first record at or after `timestamp_ms`.
 
-        Return None if every batch's largest timestamp is lower.
+        Return None if all records of the segment are older.
         """
         found = bisect_left(self.timestamps, timestamp_ms)
         return self.time_offsets[found] if found < len(self.time_offsets) else None
@@ -193,7 +199,10 @@ def decode_index_header(path: str, content: bytes) -> IndexHeader:
 
 
 def decode_index(path: str, offsets: bytes, times: bytes, interval: int) -> SegmentIndex:
-    """Decode a sealed index from the contents of both files. Raises DamagedFile, naming `path`."""
+    """Decode a complete segment's index from the contents of its `.index` and `.timeindex` files.
+
+    Raises DamagedFile, which names `path`.
+    """
     head = decode_index_header(path, offsets)
     time_head = decode_index_header(path, times)
     n = head.entry_count
@@ -215,7 +224,7 @@ def decode_index(path: str, offsets: bytes, times: bytes, interval: int) -> Segm
 
 
 async def save_index(disk: Disk, path: str, time_path: str, index: SegmentIndex) -> None:
-    """Write both files of a sealed index, which are durable on return. Raises OSError."""
+    """Durably write a complete segment's `.index` and `.timeindex` files. Raises OSError."""
     offsets = index.encode_offsets()
     times = index.encode_times()
     await write_sealed(disk, path, OFFSET_INDEX_MAGIC, INDEX_VERSION, offsets)
@@ -223,7 +232,7 @@ async def save_index(disk: Disk, path: str, time_path: str, index: SegmentIndex)
 
 
 async def load_index(disk: Disk, path: str, time_path: str, interval: int) -> SegmentIndex | None:
-    """Load an index from both files. Return None if either is missing or damaged.
+    """Load a segment's `.index` and `.timeindex` files. Return None if either is missing or damaged.
 
     Raises UnknownVersion or OSError.
     """

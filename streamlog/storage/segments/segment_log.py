@@ -62,7 +62,10 @@ STATE_REBUILD_READ_BYTES: Final = 1024 * 1024
 
 
 class SegmentLog:
-    """A log in segment files. Ranges are half-open, as in replication.log.ReplicaLog."""
+    """One Raft group's entries, stored in segment files, with the newest entries also in memory.
+
+    Every range includes its start and excludes its end, as in `replication.log.ReplicaLog`.
+    """
 
     def __init__(self, directory: SegmentDirectory, start: LogPosition) -> None:
         """Make a log without any segment. Use `create` or `log_recovery` to get a usable one."""
@@ -146,7 +149,7 @@ class SegmentLog:
 
     @property
     def end(self) -> LogPosition:
-        """Exclusive end and the last entry's term."""
+        """The log's exclusive end position, with the term of its last entry."""
         if self._appended_end is not None:
             return self._appended_end
         end = self.segments[-1].end
@@ -156,7 +159,7 @@ class SegmentLog:
 
     @property
     def state(self) -> LogState:
-        """Producers and terms up to `end`."""
+        """The terms, producers and transactions that result from all entries in the log."""
         return self.directory.state
 
     @property
@@ -166,7 +169,7 @@ class SegmentLog:
 
     @property
     def pending_bytes(self) -> int:
-        """Appended bytes that are not written."""
+        """The number of appended bytes that are not yet written to segment files."""
         return self.tail.pending_bytes
 
     @property
@@ -193,11 +196,11 @@ class SegmentLog:
     # Appending.
 
     def append(self, frames: Sequence[bytes], entries: Sequence[EntryMeta]) -> SegmentLocation:
-        """Append frames in memory, where they are readable at once. They all go to one segment.
+        """Append frames to one segment in memory, where they are readable at once.
 
-        An entry that moves the log's start begins a new segment, up to TRIM_SEGMENTS_MAX, so that every
-        replica can remove the files of the deleted records in the same way. A first frame for which
-        `orders.begins_segment` is true always begins a new segment.
+        A new segment begins before an entry that moves the log's start, so that every replica can
+        remove the same files of deleted records. TRIM_SEGMENTS_MAX limits the number of such segments.
+        A new segment also begins if `orders.begins_segment` is true for the first frame.
         """
         total = sum(map(len, frames))
         moves_start = bool(entries) and entries[0].control and begins_segment(frames[0])
@@ -249,7 +252,7 @@ class SegmentLog:
         return SegmentLocation(Position(active.base), begin, total)
 
     def roll(self) -> None:
-        """Seal the active segment, which is not empty, and begin another."""
+        """Close the active segment, which must not be empty, and begin a new one."""
         active = self.active
         active.seal()
         frozen = self.state.freeze(active.end)
@@ -270,7 +273,10 @@ class SegmentLog:
         self._may_have_cuts = True
 
     def _claim_roll_for_trim(self, start: Position) -> bool:
-        """Return whether a trim may close the active segment, and count it if so."""
+        """Return whether a trim of the log may close the active segment, within TRIM_SEGMENTS_MAX.
+
+        If so, count the segment against that limit.
+        """
         ends = self._trim_ends = [end for end in self._trim_ends if end > self._bases[0]]
         if len(ends) >= TRIM_SEGMENTS_MAX // (1 if start > self.active.base else 2):
             return False
@@ -330,7 +336,7 @@ class SegmentLog:
 
     @property
     def needs_cut(self) -> bool:
-        """Whether `cut_files` must be called before anything is written."""
+        """Whether a truncation has yet to be applied to the files, by `cut_files`, before a write."""
         if self._may_have_cuts:
             self._may_have_cuts = any(
                 s.pending_cut_bytes is not None or not s.is_size_known for s in self.segments
@@ -338,11 +344,11 @@ class SegmentLog:
         return self._may_have_cuts or bool(self.directory.obsolete_files) or not self.state.exact
 
     async def cut_files(self) -> None:
-        """Apply truncations to the files, and rebuild the indexes and state that they invalidated.
+        """Apply earlier `truncate` calls to the files, and rebuild the affected indexes and log state.
 
-        Only truncations from before the call are applied. A truncation during the call may not be
-        durable yet, so nothing is cut for it until the next call. Raises LogCorrupt if damage hides
-        the position of a cut. The call can be repeated after the repair.
+        A truncation that happens during this call may not be durable yet, so it is left for the next
+        call. Raises LogCorrupt if damage hides the byte position at which a file must be cut. The call
+        can be repeated after the repair.
         """
         self._before_first_cut = False
         truncations_before = self.directory.truncations
@@ -386,7 +392,10 @@ class SegmentLog:
     # Writing.
 
     async def write_pending(self) -> None:
-        """Write the frames that are pending now, in order, except those truncated meanwhile."""
+        """Write the frames that are only in memory to the segment files, in order, without an fsync.
+
+        Frames that are appended or truncated during the call are left out.
+        """
         self._write_limit = self.active.end
         if self.needs_cut:
             invariant(self._before_first_cut, "files are cut before they are written again")
@@ -408,10 +417,10 @@ class SegmentLog:
         await self.directory.sync()
 
     async def checkpoint(self) -> SegmentCheckpoint:
-        """Make everything durable that is in memory when the call begins.
+        """Write and fsync everything that was appended before the call, and return how far that reaches.
 
-        Return the log's end at that moment, or the lowest truncation during the call if that is
-        lower.
+        If the log is truncated below that end during the call, return the lowest truncation point
+        instead.
         """
         self._lowest_truncation = None
         target = self._checkpoint_at_end()
@@ -434,7 +443,7 @@ class SegmentLog:
                 return  # The log was truncated.
 
     def _checkpoint_at_end(self) -> SegmentCheckpoint:
-        """Return the checkpoint that holds once everything now in memory is durable."""
+        """Return the log's current end, with its segment and byte position, as a `SegmentCheckpoint`."""
         active = self.active
         has_file = active.end > active.base or active.file_bytes > 0
         return SegmentCheckpoint(self.end, Position(active.base), active.size if has_file else 0)
@@ -442,7 +451,7 @@ class SegmentLog:
     # Reading.
 
     def read_nowait(self, start: Position, end: Position, max_bytes: int) -> bytes | None:
-        """Read as replication.log.ReplicaLog.read_nowait specifies."""
+        """Read like `read`, but return None if the read would have to wait for the disk."""
         end = self._check_range(start, end, self.start.end)
         if start >= end:
             return b""
@@ -455,13 +464,16 @@ class SegmentLog:
         )
 
     async def read(self, start: Position, end: Position, max_bytes: int) -> bytes:
-        """Read as replication.log.ReplicaLog.read specifies."""
+        """Return whole frames from the one that holds `start`, up to `end` and about `max_bytes`.
+
+        See `replication.log.ReplicaLog.read`.
+        """
         return await self._read(start, end, max_bytes)
 
     async def read_file(self, start: Position, end: Position, max_bytes: int) -> bytes:
-        """Read like `read`, but from the files even if the frames are in memory, for scrubbing.
+        """Read like `read`, but from the files even if the frames are in memory, so as to check the disk.
 
-        The result is empty from the first frame that has not been written yet.
+        The result stops before the first frame that is not yet written to a file.
         """
         return await self._read(start, end, max_bytes, from_memory=False)
 
@@ -502,10 +514,10 @@ class SegmentLog:
     # The start.
 
     async def extents(self, policy: RetentionPolicy, now_ms: int) -> list[SegmentExtent]:
-        """Describe the segments, or return nothing if the log changed meanwhile. Raises LogCorrupt.
+        """Return each segment's end, size and age, for retention. Return [] if the log changes meanwhile.
 
-        This also closes the active segment if it is stale, so that a later call describes it as a
-        closed one, which can expire or be cleaned.
+        This also closes the active segment if it is too old or all its records have expired, so that it
+        can later be deleted or cleaned. Raises LogCorrupt.
         """
         extents: list[SegmentExtent] = []
         for segment in list(self.segments):
@@ -553,7 +565,10 @@ class SegmentLog:
         await self.saved_states.delete_below(self.segments[0].base, former_start)
 
     def log_state(self, end: Position) -> bytes:
-        """Return the serialized LogStateSnapshot of the prefix [0, end). `end` must be the start."""
+        """Return the terms and producers at the log's start, as a serialized LogStateSnapshot.
+
+        `end` must be the log's start.
+        """
         invariant(end == self.start.end, "the state is kept for the start", end=end)
         if self.start_state is None:
             raise LogCorrupt(
@@ -562,10 +577,10 @@ class SegmentLog:
         return self.start_state
 
     async def state_at(self, offset: int) -> tuple[LogState, int]:
-        """Return the state at the last batch boundary at or below `offset`, and that boundary.
+        """Return the `LogState` at the last batch boundary at or below `offset`, and that boundary.
 
-        The state is folded from the newest saved state below. Raises LogCorrupt or
-        OffsetOutOfRange.
+        The state is computed by loading the newest `.state` file below `offset`, and applying the later
+        batches. Raises LogCorrupt or OffsetOutOfRange.
         """
         first = self.segments[0].base
         state, end = await self.saved_states.load_newest(first, offset) or (LogState(), 0)
@@ -593,12 +608,11 @@ class SegmentLog:
     # Repair.
 
     async def begin_repair(self, start: Position) -> Segment | None:
-        """Prepare the segment that begins at `start` for repair, and return it or None if it is
-        gone.
+        """Close and return the segment that begins at `start`, so that its damaged file can be replaced.
 
-        The returned segment is sealed, and all its bytes are in its file or were lost with it. The
-        caller must have exclusive use of the files, but a cut may be outstanding. Only committed
-        data is copied, so no truncation removes any of it afterwards.
+        Return None if the log no longer has that segment. All the segment's bytes are then in its file,
+        or were lost with the file. The caller must have exclusive use of the files, but `cut_files` may
+        still be due. Only committed data is copied, so no later truncation removes any of the copy.
         """
         segment = self.segment_of(start)
         if segment.base != start or segment.end == start:
@@ -626,9 +640,9 @@ class SegmentLog:
 
 
 def _readable_file_end(segment: Segment, first_in_memory: TailFrame | None) -> int:
-    """Return the byte position up to which a segment is read from its file.
+    """Return the byte position up to which a read takes the segment's frames from its file.
 
-    `first_in_memory` is the first frame that is not read from a file.
+    `first_in_memory` is the first frame that is not read from the file, such as an unwritten one.
     """
     if first_in_memory is not None and first_in_memory.segment_base == segment.base:
         return first_in_memory.position

@@ -82,7 +82,7 @@ class SegmentLogFactory:
         start: LogPosition,
         checkpoint: SegmentCheckpoint,
     ) -> SegmentLog:
-        """Open a log up to its durable end. See `log_recovery`."""
+        """Open an existing log, as far as the checkpoint says that it is fsynced. See `log_recovery`."""
         return await open_log(self._directory(creation, directory), start, checkpoint)
 
     def _directory(self, creation: GroupCreation, path: str) -> SegmentDirectory:
@@ -99,10 +99,10 @@ class SegmentLogFactory:
         end: Position,
         starts: Sequence[LogPosition],
     ) -> SegmentCheckpoint:
-        """Return the checkpoint for `end`, an entry boundary at or below `durable`.
+        """Find the segment and the byte position of `end`, and return them as a `SegmentCheckpoint`.
 
-        Below `durable`, this scans the segment that holds `end`, unless `end` is one of `starts`.
-        Raises LogCorrupt or OSError.
+        `end` must be an entry boundary at or below the checkpoint `durable`. If it is lower, and is not
+        one of the log's `starts`, its segment file is scanned. Raises LogCorrupt or OSError.
         """
         for start in starts:
             # The log is empty, and its last segment may have been deleted with the older ones.
@@ -146,22 +146,22 @@ def group_directory(group_id: GroupId) -> str:
 
 
 def log_directory(group_id: GroupId, generation: int) -> str:
-    """Return the directory of one generation of a group's log."""
+    """Return the directory of a Raft group's segment files. Each snapshot install raises `generation`."""
     return f"{group_directory(group_id)}/{generation:08x}"
 
 
 def staging_directory(group_id: GroupId, generation: int) -> str:
-    """Return the directory of a generation that is being installed."""
+    """Return the directory into which a snapshot install writes the received log until it is complete."""
     return log_directory(group_id, generation) + _INSTALLING_SUFFIX
 
 
 def snapshot_path(group_id: GroupId, generation: int) -> str:
-    """Return the path of the snapshot for one generation of a group's log."""
+    """Return the path of a Raft group's snapshot file. Each snapshot install raises `generation`."""
     return log_directory(group_id, generation) + ".snapshot"
 
 
 def history_directory(group_id: GroupId, generation: int) -> str:
-    """Return the directory of the history for one generation of a group's log."""
+    """Return the directory of a Raft group's history files. Each snapshot install raises `generation`."""
     return log_directory(group_id, generation) + HISTORY_SUFFIX
 
 
@@ -174,9 +174,10 @@ def parse_group_directory(name: str) -> GroupId | None:
 
 
 def names_of_other_copies(names: Sequence[str], generation: int) -> list[str]:
-    """Return the names that belong to other generations or to unfinished installs.
+    """Return the entries of a Raft group's directory that do not belong to its log of this generation.
 
-    `names` is the listing of a group's directory.
+    They are left from logs that a snapshot install has replaced, or from unfinished installs. `names`
+    is the listing of the directory.
     """
     found: list[str] = []
     for name in names:

@@ -39,7 +39,10 @@ It takes the header, that offset and the frame's byte position, and raises Corru
 
 @dataclass(frozen=True, slots=True)
 class ReadPlan:
-    """One read of a segment file. Positions in `ranges` are relative to `position`."""
+    """The byte range to read from a segment file, and the checksums that the bytes must match.
+
+    The byte positions in `ranges` are relative to `position`.
+    """
 
     position: int
     length: int
@@ -54,7 +57,7 @@ class ReadPlan:
 def plan_read(
     index: SegmentIndex, start: int, end: int, max_bytes: int, readable_to: int
 ) -> ReadPlan:
-    """Plan a read from the frame that holds `start` up to `end`.
+    """Use the index to find the bytes to read for the frames from the one that holds `start` up to `end`.
 
     `readable_to` is the byte position up to which frames are in the file.
     """
@@ -81,9 +84,9 @@ def extract_frames(
     max_bytes: int,
     check_identity: FrameIdentityCheck,
 ) -> bytes:
-    """Check and return the requested frames.
+    """Verify the bytes that were read for `plan`, and return the frames from `start` up to `end`.
 
-    Raises CorruptFrame, with a position relative to that of the plan.
+    Raises CorruptFrame, whose byte position is relative to `plan.position`.
     """
     if len(data) != plan.length:
         raise CorruptFrame(len(data), f"the file ends {plan.length - len(data)} bytes early")

@@ -43,7 +43,7 @@ SettingsSource = Callable[[], SegmentSettings]
 
 
 class IndexOwner(Protocol):
-    """The part of a segment that the index cache uses."""
+    """A segment as `IndexCache` sees it: the cache evicts the segment's index by setting it to None."""
 
     index: SegmentIndex | None
     index_saved: bool
@@ -74,7 +74,7 @@ class IndexCache:
             oldest.index = None
 
     def forget(self, segment: IndexOwner) -> None:
-        """Drop a segment that is gone, or whose index is no longer the saved one."""
+        """Stop tracking a segment's index, because the segment was removed or its index has changed."""
         _, size = self._sizes.pop(id(segment), (segment, 0))
         self.used_bytes -= size
 

@@ -62,10 +62,10 @@ async def scan_segment(
     stop_position: int | None = None,
     visit: Callable[[BatchHeader, bytes], object] | None = None,
 ) -> ScannedSegment:
-    """Check frames until `stop_offset` or `stop_position` is reached.
+    """Check each frame of a segment file, from its beginning to `stop_offset` or `stop_position`.
 
-    `visit` is called with each header and frame after the check, and may raise CorruptFrame.
-    Raises DamagedFile if the file ends early or a check fails, UnknownVersion, or OSError.
+    `visit` is called with each header and frame after the check, and may raise CorruptFrame. Raises
+    DamagedFile if the file ends early or a check fails, UnknownVersion, or OSError.
     """
     path = file.path
     chunk = await file.read(0, SCAN_CHUNK_BYTES)

@@ -85,7 +85,10 @@ async def find_record(
 async def find_in_frames(
     log: SegmentLog, frames: bytes, offset: Offset, timestamp_ms: int | None
 ) -> tuple[Offset, int] | None:
-    """Search like `find_record`, from `offset` on, but in frames that are no longer part of the log."""
+    """Search like `find_record`, from `offset` on, but in the given frames instead of the log's files.
+
+    The frames come from the object store.
+    """
     for at, header in iterate_frames(frames):
         is_early = timestamp_ms is not None and header.max_timestamp_ms < timestamp_ms
         if header.control or not header.record_count or is_early or header.end_offset <= offset:

@@ -24,7 +24,7 @@ from streamlog.v1 import batch_pb2
 
 
 class OpenTransaction(NamedTuple):
-    """A transaction that has a begin entry and no marker."""
+    """A transaction that has begun in this log, and has no commit or abort marker there yet."""
 
     producer_id: int
     epoch: int
@@ -45,7 +45,7 @@ class AbortedRange(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class LogTransactions:
-    """The open and the aborted transactions of a log's prefix."""
+    """An immutable table of the open and the aborted transactions in a partition's log."""
 
     open: Mapping[int, OpenTransaction] = field(default_factory=dict)
     """The open transactions by producer id, oldest first."""
@@ -63,7 +63,7 @@ class LogTransactions:
     def with_control_record(
         self, record: batch_pb2.ControlRecord, header: BatchHeader
     ) -> LogTransactions:
-        """Return the transactions as they are after this begin entry or marker is applied."""
+        """Return a copy updated by this control record, which begins or ends a transaction."""
         position = Position(header.raft_positions()[0])
         if record.type == batch_pb2.CONTROL_TYPE_TRANSACTION_BEGIN:
             begin = batch_pb2.TransactionBegin.FromString(record.body)
@@ -82,9 +82,10 @@ class LogTransactions:
         return LogTransactions(still_open, aborted, self.aborted_count + 1, position)
 
     def without_aborted_below(self, start: int) -> LogTransactions:
-        """Forget the aborted transactions whose markers are below a log's new start.
+        """Return a copy without the aborted transactions whose markers are below the log's new start.
 
-        One whose marker is at the start stays, because replaying that marker would bring it back.
+        A transaction whose marker is exactly at the start is kept, because replaying that marker would
+        add the transaction again.
         """
         aborted = {
             producer_id: kept

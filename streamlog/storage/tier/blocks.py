@@ -47,15 +47,15 @@ def end_of(frames: bytes) -> Offset:
 def erasure_rules(
     orders: Iterable[CleaningOrder], creation: GroupCreation, start: int = 0
 ) -> Rules:
-    """Return the rules that remove what these orders erase, and everything below `start`."""
+    """Return cleaning rules that remove the keys these orders erase, and all records below `start`."""
     erasures = ((creation.offset_at(o.position), o.erasure) for o in orders if o.erasure)
     return Rules(Offset(start), erasures=tuple(erasures))
 
 
 def filter_block(frames: bytes, rules: Rules, identity: SegmentIdentity) -> bytes:
-    """Return a block without the records that the rules remove, or `frames` if it loses nothing.
+    """Return a block of frames without the records that the rules remove, or `frames` if none is removed.
 
-    This may look at every record, so it belongs on the worker. Raises MalformedPayload.
+    This may decode every record, so run it on the worker, off the event loop. Raises MalformedPayload.
     """
     base = Offset(read_size_and_offsets(frames, 0)[1])
     if base >= rules.start:

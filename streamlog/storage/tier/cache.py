@@ -59,7 +59,10 @@ class _LruCache:
 
 
 class RemoteCache:
-    """A node's cache of catalogs, indexes and blocks from the object store, and their running loads."""
+    """A node's cache of data from the object store: catalogs, indexes and blocks of records.
+
+    It loads missing values in the background.
+    """
 
     def __init__(self, store: TierStore, limit_bytes: int) -> None:
         self.store = store
@@ -80,7 +83,7 @@ class RemoteCache:
 
     @property
     def used_bytes(self) -> int:
-        """The size of all cached pieces."""
+        """The total size of the cached catalogs, indexes and blocks."""
         return self._catalogs_and_indexes.used_bytes + self._blocks.used_bytes
 
     def get(
@@ -103,7 +106,10 @@ class RemoteCache:
         raise NotLoaded(key)
 
     def call_when_loaded(self, miss: NotLoaded, wake: Callable[[], None]) -> None:
-        """Call `wake` once, when the missing value's load has ended or there is room to begin it."""
+        """Call `wake` once, when a `get` that raised `miss` is worth repeating.
+
+        That is when the value's load has ended or, if too many loads were running, when one may begin.
+        """
         (key,) = miss.args
         waiters = (
             self._waiters.setdefault(key, {}) if key in self._loads else self._waiting_for_room
@@ -111,7 +117,7 @@ class RemoteCache:
         waiters[wake] = None
 
     def read_ahead_bytes(self, reader: Hashable) -> int:
-        """Return how far a partition may be read ahead without pushing out the blocks of others."""
+        """Return how many bytes one partition may read ahead, as its share of the block cache."""
         self._readers[reader] = None
         return self._blocks.limit_bytes // (3 * len(self._readers))
 
@@ -139,7 +145,7 @@ class RemoteCache:
         self._blocks.clear()
 
     async def stop(self) -> None:
-        """Cancel the loads."""
+        """Cancel the running reads from the object store."""
         await self._tasks.stop()
         if self._timer is not None:
             self._timer.cancel()

@@ -30,11 +30,14 @@ _ResultT = TypeVar("_ResultT")
 
 
 class ObjectDamaged(StoreFailed):
-    """An object's bytes fail their checks."""
+    """An object that was read from the object store is corrupt."""
 
 
 class TierStore:
-    """A node's access to its cluster's part of the object store. Methods raise StoreFailed."""
+    """Makes a node's requests to the object store, with a time limit, and counts their failures.
+
+    Methods raise StoreFailed.
+    """
 
     def __init__(
         self, store: ObjectStore | None, cluster_id: int, clock: Clock, worker: ComputeWorker
@@ -51,7 +54,7 @@ class TierStore:
         self._slow_s = self._slow_until_s = 0.0
 
     def slow_request_ms(self) -> int:
-        """Return how long a running or recent slow request has taken, or 0."""
+        """Return the duration of a slow request to the object store that is running or recent, or 0."""
         now_s = self._now_s()
         running_s = now_s - self._request_starts_s[0] if self._request_starts_s else 0.0
         longest_s = max(running_s, self._slow_s if now_s < self._slow_until_s else 0.0)
@@ -82,7 +85,7 @@ class TierStore:
         return self._clock.monotonic_ms() / 1_000
 
     async def list_partitions(self) -> list[tuple[int, int]]:
-        """Return the topic id and the number of each partition that has a marker."""
+        """Return the (topic id, partition number) of each partition's folder in the object store."""
         async with self.request() as store:
             markers = await store.list_objects(f"{self.root}/partitions")
         names = (each.name.rpartition("/")[2].partition("-") for each in markers)
@@ -99,17 +102,20 @@ class TierFolder:
         self.location = f"{store.location}/{self._path}"
 
     async def write_marker(self) -> None:
-        """Write the marker object by which the folder is found. It must exist before any other object."""
+        """Write the empty object through which `TierStore.list_partitions` finds this partition's folder.
+
+        It must exist before any other object of the partition.
+        """
         async with self._store.request() as store:
             await store.put(self._marker, b"")
 
     async def delete_marker(self) -> None:
-        """Delete the marker object by which the folder is found."""
+        """Delete the empty object through which `TierStore.list_partitions` finds this folder."""
         async with self._store.request() as store:
             await store.delete(self._marker)
 
     async def put(self, name: str, content: bytes) -> None:
-        """Write an object and read it back, because it is about to become the only copy."""
+        """Write an object and verify it by reading it back, because the local copy will be deleted."""
         async with self._store.request() as store:
             await store.put(f"{self._path}/{name}", content)
         self._store.written_bytes += len(content)
@@ -145,7 +151,7 @@ class TierFolder:
                 raise ObjectDamaged(f"{self.location}/{name} is damaged: {error.detail}") from None
 
     async def read_catalog(self, stamp: TierStamp) -> TierCatalog:
-        """Read a catalog."""
+        """Read the list of the partition's objects (its catalog) that was written with this stamp."""
         return await self.get(catalog_name(stamp), partial(TierCatalog.decode, stamp))
 
     async def delete(self, name: str) -> None:

@@ -35,7 +35,7 @@ _NAME: Final = re.compile(r"(?:catalog|\d{20}-(\d{20}))-(\d+)-(\d+)-([0-9a-f]{16
 
 
 class TierCatalogEntry(NamedTuple):
-    """The catalog's description of one object, which holds the offsets [base, end)."""
+    """Describes one of a partition's objects in the object store, which holds the offsets [base, end)."""
 
     term: int
     serial: int
@@ -57,12 +57,12 @@ class TierCatalogEntry(NamedTuple):
         return _name_with_stamp(f"{self.base:020d}-{self.end:020d}", stamp)
 
     def with_stamp(self, stamp: TierStamp) -> TierCatalogEntry:
-        """Return the entry for an object that replaces this one."""
+        """Return a copy for a rewritten object, with a new stamp and therefore a new object name."""
         return self._replace(term=stamp.term, serial=stamp.serial, attempt=stamp.attempt)
 
 
 class TierBlock(NamedTuple):
-    """The index's description of consecutive frames, which are read and checked together."""
+    """An object's index entry for one block: consecutive frames that are read and checked together."""
 
     end: Offset
     max_timestamp_ms: int
@@ -79,7 +79,10 @@ class TierBlock(NamedTuple):
 
 
 class TierCatalog:
-    """The list of a tier's objects, contiguous and in ascending order. Entries are decoded on use."""
+    """The list of a partition's objects in the object store, in offset order and without gaps.
+
+    Each entry is decoded only when it is used.
+    """
 
     def __init__(self, rows: bytes = b"") -> None:
         self.rows = rows
@@ -94,7 +97,7 @@ class TierCatalog:
         return map(TierCatalogEntry._make, _ENTRY.iter_unpack(self.rows))
 
     def index_of_offset(self, offset: int) -> int:
-        """Return the index of the first entry that ends above the offset, or else the length."""
+        """Return the index of the first object that ends above the offset, or else `len(self)`."""
         return bisect_right(range(len(self)), offset, key=lambda number: self[number].end)
 
     def entries_between(self, first: int, end: int) -> TierCatalog:
@@ -110,7 +113,7 @@ class TierCatalog:
         return TierCatalog(b"".join((rows[: first * _ENTRY.size], *new, rows[end * _ENTRY.size :])))
 
     def encode(self, stamp: TierStamp) -> bytes:
-        """Return the content of the object with the name `catalog_name(stamp)`."""
+        """Serialize the catalog, for storing under the name `catalog_name(stamp)`."""
         return seal(CATALOG_MAGIC, VERSION, _STAMP.pack(*stamp) + self.rows)
 
     @classmethod
@@ -132,7 +135,7 @@ def _name_with_stamp(text: str, stamp: TierStamp) -> str:
 
 
 class ParsedObjectName(NamedTuple):
-    """The values in the name of an object or a catalog of a tier."""
+    """The stamp and the end offset that were parsed from the name of an object in the object store."""
 
     stamp: TierStamp
     end: int | None
@@ -140,7 +143,7 @@ class ParsedObjectName(NamedTuple):
 
 
 def parse_name(name: str) -> ParsedObjectName | None:
-    """Return the stamp and the end offset in an object's name, or None if no tier uses such a name."""
+    """Return the stamp and the end offset in an object's name, or None if the name has another format."""
     if (found := _NAME.fullmatch(name)) is None:
         return None
     stamp = TierStamp(int(found[2]), int(found[3]), int(found[4], 16))
@@ -150,7 +153,10 @@ def parse_name(name: str) -> ParsedObjectName | None:
 def encode_object(
     entry: TierCatalogEntry, blocks: Sequence[bytes]
 ) -> tuple[TierCatalogEntry, bytes]:
-    """Return the completed entry and the content of an object with these blocks of frames."""
+    """Serialize blocks of frames as one object for the object store, with an index at its beginning.
+
+    Return the catalog entry, with its end offset and sizes filled in, and the object's bytes.
+    """
     at = index_bytes = HEAD_BYTES + _ENTRY.size + len(blocks) * _BLOCK.size
     index = []
     end = entry.base
@@ -172,7 +178,7 @@ def encode_object(
 
 
 def decode_index(name: str, data: bytes) -> tuple[TierCatalogEntry, list[TierBlock]]:
-    """Parse the index with which `data`, the beginning of the named object, starts."""
+    """Parse the index of an object's blocks from `data`, which holds the first bytes of the object."""
     length = int.from_bytes(data[HEAD_BYTES - 8 : HEAD_BYTES], "little")
     content = unseal(data[: HEAD_BYTES + length], name, OBJECT_MAGIC, VERSION).content
     if (entry := TierCatalog(content)[0]).name != name:

@@ -65,9 +65,9 @@ class ReadFailure(NamedTuple):
 
 
 class TierReader:
-    """Reads the tier of one replica.
+    """Reads one partition's records from the object store, through the node's cache.
 
-    Its methods raise StreamlogError with OFFSET_NOT_AVAILABLE while the store fails, and with
+    Its methods raise StreamlogError with OFFSET_NOT_AVAILABLE while the object store fails, and with
     CORRUPT_LOG if an object is lost.
     """
 
@@ -94,14 +94,14 @@ class TierReader:
 
     @property
     def failure(self) -> ReadFailure | None:
-        """The latest read failure, or None if it is old or a read there has since succeeded."""
+        """The latest failed read from the object store, or None if it is old or has since succeeded."""
         failure = self._failure
         if failure is None or failure.offset < self._orders[-1].start:
             return None
         return failure if self._clock.monotonic_ms() - failure.last_ms < FORGET_AFTER_MS else None
 
     def is_loaded(self, offset: Offset, wake: Callable[[], None]) -> bool:
-        """Return whether `read_nowait` would succeed. If not, call `wake` when it is time to retry."""
+        """Return whether the records at the offset are cached. If not, call `wake` later to retry."""
         try:
             self._get_if_cached(offset, self._frames_at)
         except NotLoaded as miss:
@@ -148,7 +148,11 @@ class TierReader:
         return None
 
     async def _skip_objects(self, offset: Offset, end: Offset, least_ms: int) -> Offset:
-        """Return the first offset from `offset` on whose object has a late enough record, or `end`."""
+        """Skip the objects whose records are all older than `least_ms`, from `offset` on.
+
+        Return the offset at which the search by time must continue, or `end` if all objects are
+        skipped.
+        """
         if offset >= end:
             return end
         near = await self._get_when_loaded(offset, self._catalog_part_at)
@@ -194,7 +198,10 @@ class TierReader:
         return StreamlogError(Reason.OFFSET_NOT_AVAILABLE, why, retry_after_ms=500)
 
     def _read_ahead(self, offset: Offset) -> None:
-        """Load the next blocks once half of them are not cached, because large requests are cheaper."""
+        """Prefetch the blocks after the offset, once at least half of them are not in the cache.
+
+        Waiting for that many allows fewer and larger requests, which are cheaper.
+        """
         cache = self._cache
         erasures = self._erasures_to_apply()
         room_bytes = cache.read_ahead_bytes(self._creation.group_id)

@@ -21,17 +21,20 @@ DEFECT_IN: Final = "defect_in"
 
 
 def is_defect(error: BaseException) -> bool:
-    """Return whether the exception is a programming error rather than an operating condition.
+    """Return whether the exception indicates a bug, rather than a failure that can normally occur.
 
-    Operating conditions are the errors of replication, failed calls, timeouts, and the errors of
-    the layers above, which all carry a member of an enumeration as their `reason`.
+    Normal failures are replication errors, failed calls, timeouts, cancellations, and the errors of
+    higher layers, which all have an enum member as their `reason` attribute.
     """
     expected = (ReplicationError, CallFailed, TimeoutError, asyncio.CancelledError)
     return not (isinstance(error, expected) or isinstance(getattr(error, "reason", None), Enum))
 
 
 def report_defect(error: BaseException, work: str) -> None:
-    """End the node because of an exception that the named background work did not expect."""
+    """Report an unexpected exception to the event loop's exception handler, which stops the node.
+
+    `work` names the background task that raised the exception.
+    """
     asyncio.get_running_loop().call_exception_handler(
         {"message": f"a defect in {work}", "exception": error, DEFECT_IN: work}
     )

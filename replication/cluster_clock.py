@@ -21,7 +21,7 @@ confirmed, and a node that cannot confirm a time itself uses the median of those
 | situation of the node | source of timestamps | deletes by age |
 |---|---|---|
 | Its clock agrees with a confirmed time. | its own clock | yes |
-| Its clock is off by more than `offset_max_ms`, or was within the last HOLD_MS. | the confirmed time | no |
+| Its clock is off by more than `offset_max_ms`, or was within the last DISTRUST_PERIOD_MS. | the confirmed time | no |
 | It knows too few clocks, or they disagree. | the last confirmed time plus the time elapsed since; if none was ever confirmed, the latest known clock | no |
 | It is the only node of its cluster. | its own clock | yes |
 | It sees the confirmed time itself step. | the new time | no, for STEP_PAUSE_MS |
@@ -72,7 +72,7 @@ class ClockState(Enum):
     AGREES = "agrees"
     """The clock agrees with the confirmed time."""
     WRONG = "wrong"
-    """The clock is off, or was off within the last HOLD_MS."""
+    """The clock is off, or was off within the last DISTRUST_PERIOD_MS."""
     DISPUTED = "disputed"
     """The known clocks disagree, and no time has ever been confirmed."""
     UNCONFIRMED = "unconfirmed"
@@ -92,9 +92,10 @@ class _ClockReading:
 
 
 class ClusterClock:
-    """A `replication.ports.Clock` whose wall clock follows the majority of the nodes.
+    """A `replication.ports.Clock` whose time of day follows a majority of the cluster's nodes.
 
-    Invariant: `confirmed` is set while the time is confirmed, as of the last comparison.
+    Invariant: the event `confirmed` is set if the last comparison of clocks established a time that a
+    majority agrees with.
     """
 
     def __init__(
@@ -103,7 +104,7 @@ class ClusterClock:
         offset_max_ms: float = OFFSET_MAX_MS,
         on_compared: Callable[[ClusterClock], None] = lambda _: None,
     ) -> None:
-        """Create the clock. `on_compared` is called after each comparison."""
+        """Create the clock. `on_compared` is called each time `compare_clocks` has run."""
         self.offset_max_ms = offset_max_ms
         """How far a clock may differ from the cluster time. It may be changed at run time."""
         self.confirmed = asyncio.Event()
@@ -135,9 +136,9 @@ class ClusterClock:
         return int(time_ms)
 
     def deletion_time_ms(self) -> int | None:
-        """Return the time to use for deletion by age, in Unix milliseconds.
+        """Return the Unix time in milliseconds by which to decide whether data has expired.
 
-        Return None if the time is uncertain. Nothing may be deleted by age then.
+        Return None if the time is uncertain. No data may then be deleted because of its age.
         """
         own_ms = self.own_wall_ms()
         elapsed_ms = self.elapsed_ms()
@@ -150,7 +151,10 @@ class ClusterClock:
         return None
 
     def majority_time_ms(self) -> int:
-        """Return the time that this node has confirmed without reports, or 0 if there is none."""
+        """Return the Unix time in milliseconds on which most nodes' clocks agree, or 0 if unknown.
+
+        Only this node's own readings of the clocks count, and not the times that controllers report.
+        """
         return int(self._origin_ms + self.elapsed_ms()) if self._has_majority else 0
 
     @property
@@ -160,11 +164,11 @@ class ClusterClock:
 
     @property
     def own_ahead_ms(self) -> float:
-        """How far this node's own clock is ahead of the time in use."""
+        """How far this machine's own clock is ahead of the cluster's time."""
         return self.own_wall_ms() - self._origin_ms - self.elapsed_ms()
 
     def others_ahead_ms(self) -> Mapping[NodeId, float]:
-        """Return how far each known clock of another node is ahead of the time in use."""
+        """Return how far each other node's clock is ahead of the cluster's time, if recently read."""
         return {
             node_id: reading.origin_ms - self._origin_ms
             for node_id, reading in self._readings.items()
@@ -176,13 +180,13 @@ class ClusterClock:
     def record_peer_clock(self, node_id: NodeId, sent_ms: int, wall_ms: int) -> None:
         """Record the wall clock that a node reported in a heartbeat response.
 
-        `sent_ms` is the elapsed time at which the heartbeat was sent. Both values are 0 if the node
-        reports no clock.
+        `sent_ms` is this machine's `elapsed_ms` when it sent the heartbeat. `sent_ms` and `wall_ms` are
+        0 if the node reports no clock.
         """
         self._record_reading(self._readings, node_id, sent_ms, wall_ms)
 
     def record_controller_time(self, node_id: NodeId, sent_ms: int, time_ms: int) -> None:
-        """Record a controller's `majority_time_ms`, from the response to a heartbeat."""
+        """Record the cluster's time as a controller reported it in a heartbeat response."""
         self._record_reading(self._controller_readings, node_id, sent_ms, time_ms)
 
     def _record_reading(
@@ -210,9 +214,9 @@ class ClusterClock:
             self.compare_clocks(self._other_nodes)
 
     def compare_clocks(self, others: Sequence[NodeId]) -> None:
-        """Compare the clocks and update `state`. Call this with each heartbeat.
+        """Compute the cluster's time from the recorded clocks, and update `state`.
 
-        `others` are the other nodes of the cluster.
+        Call this with each heartbeat. `others` are the other nodes of the cluster.
         """
         self._other_nodes = others
         known = frozenset(others)

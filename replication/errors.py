@@ -25,13 +25,13 @@ class InvariantViolation(AssertionError):
 
 
 def invariant(condition: object, message: str, **values: object) -> None:
-    """Raise InvariantViolation with the values unless the condition holds."""
+    """Raise InvariantViolation unless the condition holds. Keyword arguments go into the error."""
     if not condition:
         raise_violation(message, **values)
 
 
 def raise_violation(message: str, **values: object) -> NoReturn:
-    """Raise InvariantViolation with the values."""
+    """Raise InvariantViolation with this message. Keyword arguments add values for debugging."""
     detail = ", ".join(f"{name}={value!r}" for name, value in values.items())
     raise InvariantViolation(f"{message} ({detail})" if detail else message)
 
@@ -64,7 +64,7 @@ class LeadershipLost(ReplicationError):
 
 
 class UnknownGroup(ReplicationError):
-    """This node has no replica of the group."""
+    """This node has no replica of the requested Raft group."""
 
     retriable = True
 
@@ -74,7 +74,7 @@ class UnknownGroup(ReplicationError):
 
 
 class Overloaded(ReplicationError):
-    """A bounded queue is full, and nothing was accepted."""
+    """The request was refused without any effect, because a bounded queue is full."""
 
     retriable = True
 
@@ -97,10 +97,10 @@ class MembershipChangeRefused(ReplicationError):
 
 
 class RecoveryRefused(ReplicationError):
-    """A forced recovery of a group was refused. `reason` says why.
+    """A forced recovery of a Raft group was refused. `reason` says why.
 
-    `end` is the end of the local log if only the state of the other members prevents the recovery.
-    It is None if this node has no log from which the group could continue.
+    If the local log is usable and only the other members' state prevents the recovery, `end` is the end
+    of that log. `end` is None if this node has no log from which the group could continue.
     """
 
     def __init__(self, group_id: GroupId, reason: str, end: LogPosition | None = None) -> None:
@@ -113,7 +113,8 @@ class RecoveryRefused(ReplicationError):
 class OffsetOutOfRange(ReplicationError):
     """A requested offset or position lies outside the log.
 
-    The values are log positions, or offsets if `Partition` raised the error.
+    `offset`, `start` and `end` are Raft log positions, or record offsets if a partition raised the
+    error.
     """
 
     def __init__(self, offset: int, start: int, end: int) -> None:
@@ -136,7 +137,7 @@ class LeadershipTransferFailed(ReplicationError):
 
 
 class LogCorrupt(ReplicationError):
-    """Durable bytes of a log failed validation. They are never served and never truncated."""
+    """Stored data of a log failed validation. Such data is never served and never truncated away."""
 
     def __init__(self, group_id: GroupId, where: str, detail: str) -> None:
         self.group_id = group_id
@@ -155,7 +156,7 @@ class StorageFailed(ReplicationError):
 
     @staticmethod
     def caused_by(operation: str, error: BaseException) -> StorageFailed:
-        """Return the failure for an exception, chained so that the log shows its traceback."""
+        """Return a StorageFailed whose cause is `error`, so that the node logs the original traceback."""
         is_expected = isinstance(error, OSError | ReplicationError)
         failure = StorageFailed(operation, str(error) if is_expected else repr(error))
         failure.__cause__ = error
@@ -165,7 +166,7 @@ class StorageFailed(ReplicationError):
 class DirectoryOutdated(StorageFailed):
     """The data directory is an old copy, so the node has lost later votes and acknowledgements.
 
-    The node sends nothing more. After its next start, its replicas are replaced.
+    The node stops sending to its peers. After the node restarts, new replicas replace its old ones.
     """
 
     def __init__(self, recovered_lsn: int, lsn_known_to_peers: int) -> None:
@@ -179,7 +180,7 @@ class DirectoryOutdated(StorageFailed):
 
 
 class DiskFull(ReplicationError):
-    """No space is left for data. Votes and deletions still succeed."""
+    """The disk has no room for more records. Raft votes and deletions still succeed."""
 
     retriable = True
 

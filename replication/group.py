@@ -30,10 +30,10 @@ from replication.types import (
 
 @value_object
 class Proposal:
-    """Entries that the leader has appended. They are all committed when `committed` is done.
+    """Entries that the leader has appended, with a future, `committed`, that waits for their commit.
 
     `committed` resolves to None, or fails with LeadershipLost (the outcome is unknown) or
-    StorageFailed. The group owns this future: wait through `asyncio.shield`, and never cancel it.
+    StorageFailed. The Raft group owns this future: wait through `asyncio.shield`, and never cancel it.
     """
 
     base: Position
@@ -43,14 +43,17 @@ class Proposal:
 
 
 class GroupObserver(Protocol):
-    """Receives a group's changes synchronously and in order. It must not block or raise."""
+    """A listener for changes of one Raft group, such as a new leader or a commit.
+
+    Its methods are called synchronously and in order, and must not block or raise.
+    """
 
     def on_role_changed(self, role: Role, term: Term, leader: NodeId | None) -> None:
         """Handle a change of the role, the term or the leader."""
         ...
 
     def on_leadership_established(self, term: Term) -> None:
-        """Handle the first commit of this leader's own term. The leader may now serve reads."""
+        """Handle a new leader's first commit in its own term, after which the leader may serve reads."""
         ...
 
     def on_commit_advanced(self, end: Position) -> None:
@@ -62,7 +65,7 @@ class GroupObserver(Protocol):
         ...
 
     def on_membership_changed(self, membership: Membership, committed: bool) -> None:
-        """Handle a change or a commit of the current configuration."""
+        """Handle a change of the Raft group's members, or the commit of such a change."""
         ...
 
 
@@ -70,10 +73,10 @@ class SnapshotSource(Protocol):
     """The state machine that runs on a Raft group, which the group can ask for a snapshot."""
 
     def save_snapshot_soon(self, through: Position) -> bool:
-        """Schedule a snapshot of the current state, even if one was already saved at this position.
+        """Schedule a snapshot of the state machine, even if one was already saved at this position.
 
-        Return False if the state does not include every entry below `through`, or if the state
-        machine has stopped.
+        Return False if the state machine has not yet applied every entry below `through`, or has
+        stopped.
         """
         ...
 
@@ -105,11 +108,11 @@ class ReplicatedGroup(Protocol):
 
     @property
     def start(self) -> Position:
-        """The first retained position of the log.
+        """The first log position that is still retained.
 
-        A committed control entry deleted everything below it, or this replica has replaced that part with
-        a snapshot or a history. The start of the stored log follows once that entry is durable here and
-        covered by a checkpoint.
+        The earlier entries were deleted by a committed control entry, or this replica has replaced them
+        with a snapshot or a history. The stored log (`log.start`) is trimmed later, once the control
+        entry is durable here and covered by a checkpoint.
         """
         ...
 
@@ -120,7 +123,7 @@ class ReplicatedGroup(Protocol):
 
     @property
     def membership(self) -> Membership:
-        """The current configuration, committed or not."""
+        """The Raft group's current voters and learners, whether or not that change is committed."""
         ...
 
     @property
@@ -139,19 +142,19 @@ class ReplicatedGroup(Protocol):
         ...
 
     def propose_control(self, draft: EntryDraft, *, gather: bool = False) -> Proposal:
-        """Append a control entry that Raft does not interpret. It takes one position.
+        """Append a control entry, such as a transaction marker, whose content Raft ignores.
 
-        With `gather`, it is sent in the next iteration of the event loop. Entries that are proposed
-        until then share its message, and thus each follower's fsync.
-
-        It is accepted on a full disk too. Raises NotLeader or StorageFailed.
+        The entry takes one position. With `gather`, it is sent in the next iteration of the event loop,
+        so that entries proposed until then share its message and each follower's fsync. The entry is
+        accepted even on a full disk. Raises NotLeader or StorageFailed.
         """
         ...
 
     async def read_barrier(self) -> Position:
-        """Return a commit position that was the group's at some moment after the call began.
+        """Confirm that this node still leads, and return the commit position for a linearizable read.
 
-        This is Raft's ReadIndex. Raises NotLeader. The caller must apply its own timeout.
+        The group had that commit position at some moment after the call began (Raft's ReadIndex).
+        Raises NotLeader. The caller must apply its own timeout.
         """
         ...
 
@@ -164,7 +167,10 @@ class ReplicatedGroup(Protocol):
         ...
 
     async def change_membership(self, target: Membership) -> None:
-        """Change the configuration and wait for its commit. Raises MembershipChangeRefused."""
+        """Change the Raft group's voters and learners, and wait until the change is committed.
+
+        Raises MembershipChangeRefused.
+        """
         ...
 
     @property
@@ -207,19 +213,20 @@ class ReplicatedGroup(Protocol):
 
     @property
     def install_progress(self) -> Mapping[ReplicaId, Position]:
-        """How much of the log this leader has sent to each replica that is receiving an install.
+        """How much of the log this leader has sent to each replica that is getting a snapshot install.
 
-        The value is for display only, because an install does not count until it is complete.
+        The value is for display only, because Raft counts nothing as replicated until an install is
+        complete.
         """
         ...
 
 
 @dataclass(frozen=True, slots=True)
 class ForcedRecovery:
-    """The state with which a group continues at one replica after permanently losing its majority.
+    """Describes how a Raft group continues from one replica after permanently losing its majority.
 
-    This replica's log, [start, end), is kept. Any committed entries from `end` on are lost, and the
-    survivors cannot know whether there were any.
+    The replica's log, [start, end), is kept. Any committed entries from `end` on are lost, and the
+    surviving replicas cannot know whether there were any.
     """
 
     group_id: GroupId
@@ -259,9 +266,10 @@ class AddressBook(Protocol):
         ...
 
     def is_self_registered(self, node_id: NodeId) -> bool:
-        """Return whether the node itself registered this address with its cluster.
+        """Return whether the address from `address_of` is one that the node registered itself.
 
-        Otherwise the address comes from the settings, and may belong to a node of another cluster.
+        Otherwise the address comes from this node's settings, and may belong to a node of another
+        cluster.
         """
         ...
 
@@ -280,7 +288,7 @@ class AddressBook(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class MembershipClaim:
-    """A node of another cluster counts this node among the members of its groups."""
+    """A report that a node of another cluster has called this node as a member of that cluster."""
 
     node_id: NodeId
     """The node that makes the claim."""
@@ -296,11 +304,11 @@ class GroupHost(Protocol):
         ...
 
     async def stop(self) -> None:
-        """Stop all replicas. The logs are stopped by their owner."""
+        """Stop all replicas. The log store keeps running until its owner stops it."""
         ...
 
     def services(self) -> Sequence[Service]:
-        """Return the services that the node must offer to its peers."""
+        """Return the gRPC services through which other nodes reach this node's replicas."""
         ...
 
     @property
@@ -355,24 +363,27 @@ class GroupHost(Protocol):
         ...
 
     def leader_of(self, group_id: GroupId) -> KnownLeader | None:
-        """Return the leader of any group, from the local replica or the newest announcement."""
+        """Return the known leader of a Raft group, even if this node has no replica of the group.
+
+        The answer comes from the local replica, or from the newest announcement by a leader.
+        """
         ...
 
     def boot_id_of(self, node_id: NodeId) -> int:
-        """Return the boot id of the process that currently uses another node's id.
+        """Return the boot id (a random id of one process run) of the process now running as that node.
 
         Return 0 if nothing was received from that node within the failure detection time.
         """
         ...
 
     def journal_position_of(self, node_id: NodeId) -> PeerJournalPosition:
-        """Return the journal position that another node last reported, however long ago."""
+        """Return how far another node last reported its journal to be durable, however long ago."""
         ...
 
     def live_nodes(self) -> frozenset[NodeId]:
         """Return this node and all nodes that were seen within the failure detection time.
 
-        For nodes that are not its neighbours, this node relies on the controllers.
+        For nodes with which it exchanges no heartbeats, this node relies on the controllers' reports.
         """
         ...
 

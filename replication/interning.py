@@ -12,7 +12,10 @@ ValueT = TypeVar("ValueT", bound=Hashable)
 
 
 def interned(value: ValueT) -> ValueT:
-    """Return a recently interned object that equals the immutable `value`, or else `value` itself."""
+    """Return a cached object that equals the immutable `value`, so that equal values share memory.
+
+    If the cache has no such object, `value` itself is cached and returned.
+    """
     return cast(ValueT, _first_seen(value))
 
 

@@ -20,9 +20,9 @@ async def run_periodically(
     *,
     first_within_ms: float = math.inf,
 ) -> None:
-    """Run `work` after each interval, until cancelled. An interval of 0 suspends the work.
+    """Run `work` repeatedly until cancelled, waiting one interval before each run.
 
-    The first run also waits for one interval, or for `first_within_ms` if that is shorter.
+    While the interval is 0, `work` is not run. The first wait lasts at most `first_within_ms`.
     """
     longest_ms = first_within_ms
 

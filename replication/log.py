@@ -36,7 +36,7 @@ from replication.types import (
 
 
 class EntryDraft(Protocol):
-    """An entry that is complete except for its position and term."""
+    """A Raft entry that is ready to append, but has not been given its position and term yet."""
 
     @property
     def span(self) -> int:
@@ -45,13 +45,13 @@ class EntryDraft(Protocol):
 
     @property
     def size_bytes(self) -> int:
-        """The size of the entry's frame."""
+        """The number of bytes that the entry takes in the log."""
         ...
 
     def frame(self, base: Position, term: Term, *, slot_bits: int) -> bytes:
         """Return the bytes to store for this entry at the given position and term.
 
-        `slot_bits` is that of the group's `GroupCreation`.
+        `slot_bits` says how the group's positions map to offsets. See `GroupCreation.slot_bits`.
         """
         ...
 
@@ -91,7 +91,7 @@ class ReplicaLog(Protocol):
 
     @property
     def hard_state(self) -> HardState:
-        """Term and vote, as last saved."""
+        """The replica's Raft term and vote, as last saved."""
         ...
 
     @property
@@ -106,20 +106,19 @@ class ReplicaLog(Protocol):
 
     @property
     def terms(self) -> Sequence[tuple[Term, Position]]:
-        """Each term's first position, ascending, from the term of `start` on."""
+        """A (term, first position) pair for each Raft term in the log, in ascending order."""
         ...
 
     @property
     def memberships(self) -> Sequence[tuple[Position, Membership]]:
-        """The configuration in effect at `start`, then each later one with its entry's position."""
+        """The group's members at the log's start, then each later change with its entry's position."""
         ...
 
     @property
     def log_starts(self) -> Sequence[tuple[Position, Position]]:
-        """(entry position, new start) for each entry that advances the log's start, ordered by
-        position.
+        """The entries that move the log's start and have not taken effect yet, in log order.
 
-        Entries that were already reported through `log_start_committed` are left out.
+        Each item is (entry position, new start). An entry takes effect through `log_start_committed`.
         """
         ...
 
@@ -133,18 +132,18 @@ class ReplicaLog(Protocol):
 
     @property
     def lost(self) -> bool:
-        """Whether durable data that may have recorded this replica's votes is unreadable.
+        """Whether this replica may have forgotten its votes, because stored data is unreadable.
 
-        Such a replica no longer participates (`needs_install` is set), and a snapshot install does
-        not revive it. A replica with a new id replaces it. The rest of its log can still be read.
+        A lost replica no longer participates in Raft (`needs_install` is set), even after a snapshot
+        install. A replica with a new id replaces it. Whatever is left of its log can still be read.
         """
         ...
 
     def accept_loss(self) -> Awaitable[None]:
-        """Continue with the remainder of the log, at an operator's request.
+        """Let a `lost` replica continue with what is left of its log, at an operator's request.
 
-        `lost` is cleared immediately, and the change is durable when the returned awaitable is
-        done. The awaitable may raise StorageFailed. Call this only if the log still exists.
+        `lost` is cleared immediately, and the change is durable when the returned awaitable is done.
+        The awaitable may raise StorageFailed. Call this only if the log still exists.
         """
         ...
 
@@ -166,15 +165,18 @@ class ReplicaLog(Protocol):
     def append(
         self, write: WriteSequence, frames: Sequence[bytes], entries: Sequence[EntryMeta]
     ) -> None:
-        """Append frames that begin at `end`. Raises DiskFull before anything is appended."""
+        """Append entries at the log's end, as the write with the sequence number `write`.
+
+        Raises DiskFull before anything is appended.
+        """
         ...
 
     def truncate(self, write: WriteSequence, end: Position) -> None:
-        """Remove [end, ...). `end` must be an entry boundary."""
+        """Remove all entries from the position `end` on. `end` must be an entry boundary."""
         ...
 
     def save_hard_state(self, write: WriteSequence, state: HardState) -> None:
-        """Make term and vote durable."""
+        """Start a write that makes the replica's Raft term and vote durable."""
         ...
 
     def read_nowait(self, start: Position, end: Position, max_bytes: int) -> bytes | None:
@@ -222,59 +224,62 @@ class ReplicaLog(Protocol):
         snapshot: bytes | None,
         history: bytes = b"",
     ) -> LogInstaller:
-        """Begin a snapshot install. The copy is built next to the current log.
+        """Begin to receive a copy of the leader's log (a snapshot install), next to the current log.
 
-        `history` is the `manifest` of the sender's HistoryCopy, if it has one.
+        `history` is the sender's `HistoryCopy.manifest`, if the sender has a history.
         """
         ...
 
     async def copy_history(self) -> HistoryCopy | None:
-        """Begin to send the log's history, or return None if it has none. Raises LogCorrupt."""
+        """Return a reader of the log's cleaned records, for sending them in a snapshot install.
+
+        Return None if the log has no such history. Raises LogCorrupt.
+        """
         ...
 
     def log_state(self, end: Position) -> bytes:
-        """Return the serialized term table and producer state of the prefix [0, end).
+        """Return the serialized terms and producer state that result from all entries below `end`.
 
-        A snapshot install sends this state. `end` must be `start.end`.
+        A snapshot install sends this state. `end` must be the log's start position.
         """
         ...
 
 
 class HistoryCopy(Protocol):
-    """The cleaned records that replace the beginning of a log, as a snapshot install sends them.
+    """Reads a log's history (the cleaned records that replace its beginning) for a snapshot install.
 
-    Like a snapshot, a history stands for committed entries that the log need not have any more.
-    Unlike one, it is too large for memory. Until `close`, the log keeps the entries from `start` on,
-    unless the group deletes them.
+    Like a snapshot, a history stands for committed entries that the log may no longer have. Unlike a
+    snapshot, it is too large for memory. Until `close`, the log keeps its entries from `start` on,
+    unless the Raft group deletes them.
     """
 
     @property
     def start(self) -> LogPosition:
-        """The position at which the log continues the history."""
+        """The log position at which the history ends and the Raft log's entries begin."""
         ...
 
     @property
     def end_min(self) -> Position:
-        """A committed position that the copied log must reach, for the history to be usable."""
+        """The committed position up to which the receiver needs the Raft log to use this history."""
         ...
 
     @property
     def log_state(self) -> bytes:
-        """The state of the prefix below `start`. See `ReplicaLog.log_state`."""
+        """The serialized terms and producer state at `start`. See `ReplicaLog.log_state`."""
         ...
 
     @property
     def manifest(self) -> bytes:
-        """The description of the history, which only the storage understands."""
+        """The serialized list of the history's files. Replication passes it on without parsing it."""
         ...
 
     @property
     def read_end(self) -> Position:
-        """How far `read` has got, as a position in the log that the history replaces."""
+        """The log position up to which `read` has returned the history's records."""
         ...
 
     async def read(self, max_bytes: int) -> bytes:
-        """Return the next whole frames, or nothing at the end. Raises LogCorrupt."""
+        """Return the history's next whole frames, or no bytes at its end. Raises LogCorrupt."""
         ...
 
     def skip_to(self, offset: Offset) -> None:
@@ -296,22 +301,25 @@ class LogInstaller(Protocol):
 
     @property
     def may_finish(self) -> bool:
-        """Whether the part received so far is a usable log. See `HistoryCopy.end_min`."""
+        """Whether enough of the log has arrived to use the copy. See `HistoryCopy.end_min`."""
         ...
 
     @property
     def history_end(self) -> Offset:
-        """The end of the history's frames that were received so far, or 0 if there are none."""
+        """The offset up to which the sender's history (its cleaned records) has arrived, or 0."""
         ...
 
     async def write_history(self, frames: bytes) -> None:
-        """Validate and store the frames of `HistoryCopy.read` from `history_end` on. Raises LogCorrupt."""
+        """Validate and store the next frames of the sender's history (its cleaned records).
+
+        Frames below `history_end` are already stored, and are skipped. Raises LogCorrupt.
+        """
         ...
 
     async def write(self, frames: bytes) -> None:
-        """Validate and store whole frames that begin at `end`.
+        """Validate and store the next whole frames of the Raft log, which must begin at `end`.
 
-        Raises LogCorrupt if they are invalid, or if part of the history is missing.
+        Raises LogCorrupt if the frames are invalid, or if the sender's history has not fully arrived.
         """
         ...
 
@@ -363,17 +371,17 @@ class ReplicaLogStore(Protocol):
 
     @property
     def peer_journals(self) -> dict[NodeId, PeerJournalPosition]:
-        """The journal positions that other nodes reported.
+        """How far each other node has reported its own journal to be durable.
 
-        They are saved with the logs, periodically and at a clean stop.
+        The store saves these positions periodically and at a clean stop.
         """
         ...
 
     def mark_directory_outdated(self, heard_lsn: int) -> None:
-        """Mark the data directory as an old copy, because a peer saw an LSN that is not stored
-        here.
+        """Mark the data directory as an old copy, because a peer has seen a later LSN from this node.
 
-        The next start then assumes that any vote or acknowledgement may have been lost.
+        At its next start, the node then assumes that any of its votes or acknowledgements may have been
+        lost.
         """
         ...
 

@@ -19,7 +19,7 @@ ResultT = TypeVar("ResultT")
 
 
 class Clock(Protocol):
-    """Time as this node sees it."""
+    """A node's monotonic clock and wall clock."""
 
     def monotonic_ms(self) -> float:
         """Return the event loop's time in milliseconds. It never decreases."""
@@ -85,7 +85,7 @@ class DiskFile(Protocol):
     async def write_durable(self, offset: int, buffers: Sequence[bytes]) -> None:
         """Write all the buffers with one call that returns when they are on the disk.
 
-        Runs on the thread that is dedicated to this file's journal (see `Disk.open`).
+        The write runs on the thread that is dedicated to the journal (see `Disk.open`).
         """
         ...
 
@@ -156,7 +156,7 @@ class Disk(Protocol):
 
 
 class StatusCode(IntEnum):
-    """google.rpc.Code numbers."""
+    """The status codes of gRPC, with the numbers of google.rpc.Code."""
 
     OK = 0
     CANCELLED = 1
@@ -220,14 +220,14 @@ ANONYMOUS = Principal(PrincipalKind.ANONYMOUS)
 
 
 class Permit:
-    """Authorizes a call for each topic or consumer group that its handler finds while it runs.
+    """Checks a caller's permissions and quotas for the resources that a call uses while it runs.
 
-    A resource is identified by its name, and a topic also by its id. This base class allows
-    everything.
+    A resource is a topic or a consumer group. It is identified by its name, and a topic also by its id.
+    This base class allows everything.
     """
 
     def allows(self, resource: str | int) -> bool:
-        """Return whether access is allowed. Listings use this to omit the other resources."""
+        """Return whether the caller may access the resource. Listings use this to hide resources."""
         return True
 
     def require(self, resource: str | int) -> None:
@@ -237,7 +237,7 @@ class Permit:
         """Call `changed` whenever the permissions may have changed, until the stream ends."""
 
     def take_turn_now(self) -> bool:
-        """Count a request for data against the caller's quotas, unless that needs a wait."""
+        """Count a request for data against the caller's quotas, or return False if it must wait."""
         return True
 
     async def take_turn(self) -> None:
@@ -290,7 +290,7 @@ class ServerStream(Protocol):
 
 @runtime_checkable
 class DirectStream(Protocol):
-    """Either end of a stream that can also be used without waking a task for each message."""
+    """A client or server stream that can send and receive without waking a task for each message."""
 
     def send_nowait(self, message: bytes) -> bool:
         """Send a message, or return False and do nothing if `send` would wait or fail.
@@ -300,17 +300,17 @@ class DirectStream(Protocol):
         ...
 
     async def receive_each(self, take: Callable[[bytes], ResultT | None]) -> ResultT | None:
-        """Pass each message to `take` until it returns a result, and return that result.
+        """Pass each received message to the callback `take`, until `take` returns something but None.
 
-        `take` may run outside the caller's task, but its exceptions are raised here. The end of the
-        stream, failures and cancellation are as for `receive`.
+        Return that value. `take` may run outside the caller's task, but its exceptions are raised here.
+        The end of the stream, failures and cancellation behave as in `receive`.
         """
         ...
 
 
 @runtime_checkable
 class FramedStream(ServerStream, Protocol):
-    """A stream whose handler limits the message size itself, by peeking before each `receive`."""
+    """A connection with length-prefixed messages, whose handler can check a length before reading."""
 
     @property
     def is_closed(self) -> bool:
@@ -328,14 +328,15 @@ class FramedStream(ServerStream, Protocol):
     def claim(self, user: str) -> bool:
         """Count the connection against this user's share of the listener's connections.
 
-        Call it at most once. It returns False if the user has no room, and the handler must end.
+        Call this method at most once. It returns False if the user already has too many connections,
+        and the handler must then end.
         """
         ...
 
 
 @runtime_checkable
 class ByteStream(Protocol):
-    """A client's connection, for a protocol that finds the boundaries of its frames itself."""
+    """A client's connection as raw bytes, for a protocol that splits them into frames itself."""
 
     call: IncomingCall
     buffer: bytearray
@@ -351,7 +352,7 @@ class ByteStream(Protocol):
 
     @property
     def unsent_bytes(self) -> int:
-        """The number of written bytes that are still in this process."""
+        """The number of written bytes that are still buffered in this process, waiting to be sent."""
         ...
 
     async def fill(self, size: int) -> bool:
@@ -359,11 +360,14 @@ class ByteStream(Protocol):
         ...
 
     def write(self, data: bytes) -> bool:
-        """Send or buffer the data, and return whether the client has room for more."""
+        """Send or buffer the data. Return False if the client is slow, and writing should pause."""
         ...
 
     def claim(self, user: str) -> bool:
-        """Count the connection against this user's share, as `FramedStream.claim` does."""
+        """Count the connection against this user's share of the listener's connections.
+
+        See `FramedStream.claim`.
+        """
         ...
 
 
@@ -490,7 +494,7 @@ class ComputeWorker:
 
 @dataclass(frozen=True, slots=True)
 class Ports:
-    """A node's only access to the outside world."""
+    """A node's only access to the outside world: its clock, disk, network and source of randomness."""
 
     clock: MachineClock
     disk: Disk

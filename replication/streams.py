@@ -21,9 +21,9 @@ T = TypeVar("T")
 async def receive_each(
     stream: ClientStream | ServerStream, take: Callable[[bytes], T | None]
 ) -> T | None:
-    """Pass each message to `take` until it returns a result, and return that result.
+    """Pass each received message to the callback `take`, until `take` returns something but None.
 
-    Return None at the end of the stream. Raises CallFailed, and whatever `take` raises.
+    Return that value, or None at the end of the stream. Raises CallFailed, and whatever `take` raises.
     """
     if isinstance(stream, DirectStream):
         return await stream.receive_each(take)
@@ -33,7 +33,7 @@ async def receive_each(
 async def receive_each_in_task(
     stream: ClientStream | ServerStream, take: Callable[[bytes], T | None]
 ) -> T | None:
-    """Implement `receive_each` with nothing but the stream's `receive`."""
+    """Do what `receive_each` does, by awaiting the stream's `receive` in a loop."""
     while (message := await stream.receive()) is not None:
         if (result := take(message)) is not None:
             return result
@@ -43,11 +43,11 @@ async def receive_each_in_task(
 class StreamOutbox(ABC):
     """The base class of the queues that hold a stream's unsent messages.
 
-    Everything that is queued during one iteration of the event loop is sent in the next, unless
-    `flush` sends it sooner.
+    Everything that is queued during one iteration of the event loop is sent in the next, unless `flush`
+    sends it sooner.
 
-    Invariant: messages leave in the order in which `take` returns them. `_idle_stream` is set only
-    while nobody is sending and `_blocked_message` is None.
+    Invariant: messages leave in the order in which `take_next_message` returns them. `_idle_stream` is
+    set only while nobody is sending and `_blocked_message` is None.
     """
 
     def __init__(self) -> None:
@@ -93,9 +93,9 @@ class StreamOutbox(ABC):
         self._idle_stream = stream
 
     def _schedule_send(self, *, at_once: bool = False) -> None:
-        """Schedule the sending of newly queued messages.
+        """Arrange for newly queued messages to be sent in the next iteration of the event loop.
 
-        `at_once` sends them now, but only for the first call in an iteration of the event loop.
+        With `at_once` they are sent now, unless a send was already scheduled in this iteration.
         """
         if self._idle_stream is None:
             self._sender_wakeup.notify()

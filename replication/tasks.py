@@ -13,10 +13,10 @@ from replication.background import is_defect, report_defect
 
 
 class TaskOwner:
-    """A set of tasks that do not outlive their owner.
+    """Starts background tasks for one component, reports their failures, and cancels them at `stop`.
 
     Invariant: a task is held until it has ended. Any exception other than cancellation is passed to
-    `on_failure`. If it is a defect, it also ends the node (see `replication.background`).
+    `on_failure`. An exception that indicates a bug also stops the node (see `replication.background`).
     """
 
     def __init__(
@@ -24,8 +24,8 @@ class TaskOwner:
     ) -> None:
         """Create an owner without tasks.
 
-        Set `handles_defects` if `on_failure` ends the node itself, or if the tasks serve a single
-        client, whose failure must not end the node.
+        With `handles_defects`, a bug in a task is only passed to `on_failure`, and does not stop the
+        node. Set it if `on_failure` stops the node itself, or if the tasks serve only a single client.
         """
         self._on_failure = on_failure
         self._handles_defects = handles_defects
@@ -70,7 +70,7 @@ class TaskOwner:
 
 
 async def wait_until_ended(task: asyncio.Task[None]) -> None:
-    """Wait until a task has ended, without raising. Its owner receives any exception."""
+    """Wait until a task has ended, without raising the task's exception, which its owner handles."""
     if not task.done():
         await asyncio.wait([task])
 

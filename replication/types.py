@@ -50,15 +50,17 @@ T = TypeVar("T")
 def value_object(cls: type[T]) -> type[T]:
     """Make `cls` a dataclass that only the type checker treats as frozen.
 
-    Use it for objects that are created for every batch. A dataclass that is frozen at run time
-    takes three times as long to construct.
+    Use this decorator for classes that are instantiated for every batch. A dataclass that is frozen at
+    run time takes three times as long to construct.
     """
     return dataclass(slots=True, order=True, unsafe_hash=True)(cls)
 
 
 @value_object
 class LogPosition:
-    """The end of a log prefix. Positions compare as logs do in Raft's election restriction.
+    """A point in a Raft log: the exclusive end of an entry, with that entry's term.
+
+    Positions compare by term first, as logs do in Raft's election restriction.
 
     Invariant (log matching): if two logs of one group have an entry that ends at the same position,
     they are identical up to that position.
@@ -89,10 +91,12 @@ class Replica:
 
 @dataclass(frozen=True, slots=True)
 class Membership:
-    """A group's configuration. It is joint while `old_voters` is not empty (thesis section 4.3).
+    """The voters and learners of a Raft group, which Raft calls its configuration.
 
-    Invariant: the tuples are sorted by replica id, and no replica is both a voter and a learner. An
-    old voter may be a learner of the new configuration.
+    While `old_voters` is not empty, the group is in joint consensus (Raft thesis section 4.3).
+
+    Invariant: the tuples are sorted by replica id, and no replica is both a voter and a learner. An old
+    voter may be a learner of the new configuration.
     """
 
     voters: tuple[Replica, ...]
@@ -130,7 +134,7 @@ class Membership:
 
 @lru_cache(SHARED_REPLICAS_MAX)
 def shared_replica(replica_id: ReplicaId, node_id: NodeId, directory_id: DirectoryId) -> Replica:
-    """Return an interned Replica. There are few distinct values, and many partitions share them."""
+    """Return a cached `Replica` with these ids, so that thousands of partitions share a few objects."""
     return Replica(replica_id, node_id, directory_id)
 
 
@@ -148,10 +152,10 @@ def sorted_membership(
 
 @dataclass(frozen=True, slots=True)
 class PeerJournalPosition:
-    """The durable position of another node's journal, as that node last reported it.
+    """How far another node's journal was durable, as that node last reported.
 
-    Votes and acknowledgements are sent only once they are durable. A data directory whose journal
-    ends before this position has therefore lost some of them, and is an old copy.
+    A node sends votes and acknowledgements only once they are durable. If its journal later ends before
+    this position, its data directory is an old copy that has lost some of them.
     """
 
     boot_id: int
@@ -164,7 +168,10 @@ NO_JOURNAL_POSITION = PeerJournalPosition(0, 0)
 
 @dataclass(frozen=True, slots=True)
 class GroupCreation:
-    """The parameters of a new replica. They are journalled once, before its first vote."""
+    """The parameters with which a replica of a Raft group was created, such as its topic and partition.
+
+    They are written to the journal once, before the replica's first vote.
+    """
 
     group_id: GroupId
     membership: Membership
@@ -187,26 +194,30 @@ class GroupCreation:
     """
 
     def offset_at(self, position: Position) -> Offset:
-        """Return the number of offsets that the entries below this position take."""
+        """Convert a Raft log position to a record offset, by dropping its count of control entries."""
         return Offset(position >> self.slot_bits)
 
     def slot_of(self, position: Position) -> int:
-        """Return how many control entries that take no offset come right before this position."""
+        """Return the position's low bits, which count the control entries since the last offset."""
         return position & (1 << self.slot_bits) - 1
 
     def first_position(self, offset: Offset) -> Position:
-        """Return the lowest log position that has this offset, which is where the lower offsets end."""
+        """Convert an offset to the lowest Raft log position that maps to it.
+
+        The entries of all lower offsets end at that position.
+        """
         return Position(offset << self.slot_bits)
 
     def last_position(self, offset: Offset) -> Position:
-        """Return the highest log position that has this offset.
+        """Convert an offset to the highest Raft log position that maps to it.
 
-        It lies within the entry that takes the offset, however many control entries precede that entry.
+        That position lies within the entry that holds the offset, however many control entries precede
+        the entry.
         """
         return Position((offset + 1 << self.slot_bits) - 1)
 
     def batch_end(self, base: Position, span: int) -> Position:
-        """Return the end of batches that begin at `base`, and take `span` offsets."""
+        """Return the log position at which batches end that begin at `base` and take `span` offsets."""
         return Position((base >> self.slot_bits) + span << self.slot_bits)
 
     def offsets_between(self, start: Position, end: Position) -> int:
@@ -233,7 +244,7 @@ class EntryMeta:
 
 
 def split_128_bits(identity: int) -> tuple[int, int]:
-    """Split a 128-bit id into its high and low 64 bits, as messages and files store it."""
+    """Split a 128-bit id into its high and low 64 bits, for storing it in messages and files."""
     return identity >> 64, identity & (1 << 64) - 1
 
 

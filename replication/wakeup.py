@@ -6,10 +6,10 @@ import asyncio
 
 
 class Wakeup:
-    """A replacement for `asyncio.Event` on hot paths.
+    """Wakes the single task that drains a queue, more cheaply than `asyncio.Event` does.
 
-    `asyncio.Event` looks up the running loop at each wait, which is a system call in Python 3.11.
-    Unlike an event, a Wakeup does not remember a notification. Wait only after finding the queue
+    `asyncio.Event` looks up the running loop at each wait, which is a system call in Python 3.11. A
+    Wakeup does not remember a notification while nobody waits, so wait only after finding the queue
     empty.
     """
 
@@ -26,7 +26,7 @@ class Wakeup:
         return self._waiter
 
     def notify(self) -> None:
-        """Wake the task, if it waits."""
+        """Wake the task that is waiting in `wait`, if there is one."""
         waiter = self._waiter
         if waiter is not None and not waiter.done():
             waiter.set_result(None)

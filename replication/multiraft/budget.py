@@ -8,9 +8,10 @@ from replication.errors import Overloaded
 
 
 class ReplicationMemoryBudget:
-    """Counts the uncommitted and the unsynced bytes of all groups of a node.
+    """Limits a node's memory for uncommitted proposals, and for received entries awaiting an fsync.
 
-    Invariant: each count is the sum of the groups' own counts, and is never negative.
+    Invariant: each of the two counts is the sum over all Raft groups of the node, and is never
+    negative.
     """
 
     def __init__(self, uncommitted_max: int, unsynced_max: int) -> None:
@@ -35,7 +36,7 @@ class ReplicationMemoryBudget:
             self._room_available.clear()
 
     def release_unsynced_bytes(self, size_bytes: int) -> None:
-        """Release bytes that were fsynced, or whose group has stopped."""
+        """Stop counting received bytes, because they were fsynced or their Raft group has stopped."""
         self.unsynced_bytes -= size_bytes
         if self.unsynced_bytes <= self.unsynced_max:
             self._room_available.set()

@@ -30,7 +30,10 @@ from replication.types import GroupCreation, GroupId, Membership, NodeId, Positi
 
 @dataclass(slots=True)
 class NodeContext:
-    """The shared components that each group uses. The host owns and stops them."""
+    """The components that all Raft groups of a node share, such as its clock and peer connections.
+
+    `MultiRaft` owns and stops them.
+    """
 
     identity: NodeIdentity
     settings: ReplicationSettings
@@ -69,7 +72,7 @@ class NodeContext:
 
 
 class DrivenReplica(Protocol):
-    """The interface of a replica for the helpers that do part of its work, such as EntrySender."""
+    """The view of a local Raft replica that its helpers, such as `EntrySender`, work with."""
 
     node: NodeContext
     log: ReplicaLog
@@ -91,7 +94,7 @@ class DrivenReplica(Protocol):
         ...
 
     def step(self, event: Event) -> None:
-        """Step the core and carry out its effects."""
+        """Pass an event to the Raft state machine, and carry out the effects that it returns."""
         ...
 
     def is_leader_in(self, term: Term) -> bool:

@@ -17,10 +17,9 @@ _BURST_MS = 100.0
 
 
 class CopyRateLimiter:
-    """A rate limit in bytes per second that all copies from this node share.
+    """Limits the bytes per second that this node sends, in total, to new replicas that are catching up.
 
-    Invariant: in any interval t, at most `rate * (t + _BURST_MS)` bytes plus one chunk are
-    admitted.
+    Invariant: in any interval t, at most `rate * (t + _BURST_MS)` bytes plus one chunk are admitted.
     """
 
     def __init__(self, clock: Clock, bytes_per_second: Callable[[], int]) -> None:

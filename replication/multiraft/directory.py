@@ -26,7 +26,10 @@ DeletedGroups = Callable[[Iterable[GroupId]], list[GroupId]]
 
 
 def decode_feed(data: bytes) -> list[Announcement]:
-    """Return the announcements in a part of another node's feed. Raises ProtocolError."""
+    """Decode the leader announcements that another node's `LeaderDirectory.read_feed` returned.
+
+    Raises ProtocolError.
+    """
     if len(data) % FEED_ENTRY.size:
         raise ProtocolError(f"{len(data)} bytes of leaders are no multiple of {FEED_ENTRY.size}")
     return [Announcement(*fields) for fields in FEED_ENTRY.iter_unpack(data)]
@@ -48,7 +51,7 @@ class LeaderDirectory:
         self._compact_at = FEED_SLACK
 
     def record_announcement(self, announcement: Announcement) -> None:
-        """Record an announcement, unless one of the same or a later term is known."""
+        """Record a group's announced leader, unless a leader of the same or a later term is known."""
         known = self._leaders.get(announcement.group_id)
         if known is not None:
             if known.term >= announcement.term:
@@ -67,16 +70,16 @@ class LeaderDirectory:
         return self._leaders.get(group_id)
 
     def read_feed(self, position: int, entries_max: int) -> tuple[bytes, int]:
-        """Return the encoded changes from `position` on, and the position after them."""
+        """Return the encoded leader changes from number `position` on, and the next position to read."""
         first = max(0, position - self._feed_start)
         data = bytes(self._feed[first * FEED_ENTRY.size : (first + entries_max) * FEED_ENTRY.size])
         return data, self._feed_start + first + len(data) // FEED_ENTRY.size
 
     def _compact_feed(self) -> None:
-        """Drop superseded entries and deleted groups.
+        """Shrink the list of leader changes, by dropping superseded changes and deleted groups.
 
-        The order and the end of the feed stay the same, so entries only move to later positions.
-        A reader may therefore get an entry twice, but never misses one.
+        The list keeps its order and its end position, so a remaining change can only move to a later
+        position. A node that reads the list may therefore get a change twice, but never misses one.
         """
         for group_id in self._select_deleted_groups(self._leaders):
             del self._leaders[group_id]

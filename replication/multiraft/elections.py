@@ -20,10 +20,11 @@ _BATCH_INTERVAL_MS = 10.0
 
 
 class ElectionSchedule:
-    """The election deadline of each group that has one.
+    """Keeps the election deadlines of all Raft groups of a node, and starts the elections that are due.
 
-    Invariant: every group in `_deadlines_ms` has a heap entry at or before its deadline, and `_heap_deadlines_ms`
-    records that entry. Heap entries that differ from `_heap_deadlines_ms` are stale.
+    Invariant: every group in `_deadlines_ms` has a heap entry at or before its deadline, and
+    `_heap_deadlines_ms` records that entry. Heap entries that differ from `_heap_deadlines_ms` are
+    stale.
     """
 
     def __init__(
@@ -57,7 +58,7 @@ class ElectionSchedule:
             self._arm_timer(due_ms)
 
     def postpone(self, group_id: GroupId, due_ms: float) -> None:
-        """Move an existing deadline to a later time. This costs only a dictionary write."""
+        """Move a group's election deadline to a later time, if it has one. This is a cheap operation."""
         if self._deadlines_ms.get(group_id, due_ms) < due_ms:
             self._deadlines_ms[group_id] = due_ms
 

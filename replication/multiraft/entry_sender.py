@@ -36,7 +36,7 @@ The sizes show, without parsing the frames, whether a read reached the end of th
 
 @dataclass(slots=True)
 class _AwaitedResponse:
-    """The messages to one peer that have no response yet."""
+    """Tracks the unanswered AppendEntries to one peer: how far they reach, and since when they wait."""
 
     end: Position
     since_ms: float
@@ -45,11 +45,13 @@ class _AwaitedResponse:
 
 
 class EntrySender:
-    """Sends the entries of one group while this replica leads it.
+    """Sends one Raft group's entries to its followers while this replica leads, and retries lost sends.
 
-    Invariant: `_awaited_responses` holds the peers that owe a response. `_accepting_peers` holds the peers whose
-    last response was a success. The core pipelines to those, so they get a longer timeout.
-    `_deferred_sends` holds the effects that wait for the next iteration or for room.
+    Invariants:
+    - `_awaited_responses` holds the peers that owe a response.
+    - `_accepting_peers` holds the peers whose last response was a success. Appends to those peers are
+      pipelined, so they get a longer timeout.
+    - `_deferred_sends` holds the sends that wait for the next event loop iteration or for queue space.
     """
 
     __slots__ = (
@@ -73,7 +75,10 @@ class EntrySender:
         """While this is set, sends wait for the next loop iteration, so that entries share a message."""
 
     def record_appended(self, entry: EntryMeta) -> None:
-        """Record an entry, or all entries of a proposal as one, at the end of the log."""
+        """Remember the range and size of a newly appended entry, so that sending need not parse it.
+
+        All entries of one proposal are recorded as a single entry.
+        """
         self._recent_entries.append((entry.base, entry.end, entry.size_bytes))
         del self._recent_entries[:-_RECENT_ENTRIES]
         self._has_appended = True
@@ -94,7 +99,7 @@ class EntrySender:
     # -- sending -------------------------------------------------------------------------------
 
     def idle_peers(self) -> tuple[ReplicaId, ...]:
-        """Return the peers that have accepted all they were sent, and can be sent more now."""
+        """Return the peers that have acknowledged everything sent to them, and can be sent more now."""
         if self.is_gathering:
             return ()
         group = self._group
@@ -109,7 +114,10 @@ class EntrySender:
         )
 
     def send_proposal(self, effect: AppendProposal, frames: bytes) -> None:
-        """Send a proposal's frames to `effect.send_to`. Call this before they are appended."""
+        """Send a new proposal's entries to the peers in `effect.send_to`.
+
+        Call this before the entries are appended to the leader's own log.
+        """
         group = self._group
         previous = group.log.end
         start = group.log.start.end
@@ -123,7 +131,10 @@ class EntrySender:
             self._expect_response(peer, effect.end)
 
     def send(self, effect: SendEntries) -> None:
-        """Carry out a SendEntries effect. The core emits no other for this peer until it is done."""
+        """Read the entries that a SendEntries effect asks for, and send them to the peer, now or soon.
+
+        The Raft core requests no further send to that peer until this one is done.
+        """
         if effect.to in self._awaited_responses or self.is_gathering:
             self._deferred_sends[effect.to] = effect
             asyncio.get_running_loop().call_soon(
@@ -153,7 +164,7 @@ class EntrySender:
         self._group.node.peers.send(node_id, self._group.group_id, message)
 
     def _postpone_to_retry_round(self, effect: SendEntries) -> None:
-        """Defer a send to a later retry round.
+        """Report that nothing could be sent to the peer, and leave the send to the retry timer.
 
         Either the peer is unreachable, or the entries that it needs are damaged here and are being
         repaired.
@@ -236,7 +247,7 @@ class EntrySender:
         group.step(EntriesSent(effect.to, previous, last, len(frames)))
 
     def _position_after(self, previous: LogPosition, frames: bytes) -> LogPosition:
-        """Return the position at the end of `frames`, which were read starting at `previous`."""
+        """Return the term and log position at which `frames` end. They begin at `previous`."""
         group = self._group
         size = 0
         for base, _, size_bytes in reversed(self._recent_entries):
@@ -249,7 +260,7 @@ class EntrySender:
         return LogPosition(entries[-1].term, entries[-1].end)
 
     def _report_log_trimmed(self, effect: SendEntries) -> None:
-        """Notify the core that a peer needs deleted entries, so that it starts an install."""
+        """Notify the Raft core that a peer needs deleted entries, and so needs a snapshot install."""
         group = self._group
         group.step(LogReleased(group.log.start))
         group.step(EntriesSent(effect.to, effect.previous, effect.previous, 0))
@@ -269,10 +280,10 @@ class EntrySender:
         return awaited
 
     def on_response(self, response: AppendEntriesResponse) -> None:
-        """Record a peer's response.
+        """Record a peer's response to an AppendEntries, so that the append is not retried needlessly.
 
-        After a rejection the peer still owes a response. The rejection may belong to an earlier
-        probe, and the loss of the probe that is now in flight must not go unnoticed.
+        After a rejection, the retry timer keeps watching the peer. The rejection may answer an earlier
+        probe, and the probe that is now in flight could still be lost.
         """
         awaited = self._awaited_responses.get(response.sender)
         if not response.accepted:
@@ -297,10 +308,10 @@ class EntrySender:
                 self._treat_messages_as_lost(peer)
 
     def on_peer_restarted(self, node_id: NodeId) -> None:
-        """Probe the replicas on a node that has restarted.
+        """Probe the followers on a node that has restarted, even those that had answered everything.
 
-        This includes peers that had responded to everything. The new process does not know the
-        commit position, and an idle group would never send it.
+        The node's new process does not know the commit position, and an idle leader would never send
+        it.
         """
         group = self._group
         for replica in group.membership.replicas():
@@ -308,10 +319,10 @@ class EntrySender:
                 self._treat_messages_as_lost(replica.replica_id)
 
     def retry_unanswered(self, now_ms: float) -> bool:
-        """Probe the peers that have not responded in time although their streams are up.
+        """Probe the peers that are connected, but have not answered an AppendEntries in time.
 
-        Return whether any peer with a working stream owes a response. `on_stream_changed` handles the
-        other peers.
+        Return whether any connected peer owes a response. `on_stream_changed` handles disconnected
+        peers.
         """
         group = self._group
         settings = group.node.settings

@@ -27,10 +27,10 @@ _RANK_STEP = 0.3
 
 
 class ElectionTimer:
-    """Maintains the election deadline of one replica.
+    """Decides when one replica starts an election, by setting and cancelling its election deadline.
 
-    Invariant: `_followed_node` is the node whose agreed heartbeat set contains the group in the replica's
-    term, or None. While it is set, the replica has no deadline.
+    Invariant: while the heartbeats of the leader's node cover this group in the replica's term,
+    `_followed_node` is that node and the replica has no deadline. Otherwise `_followed_node` is None.
     """
 
     __slots__ = ("_followed_node", "_group", "_last_contact_ms", "_term")
@@ -63,7 +63,7 @@ class ElectionTimer:
         self._set_deadline(delay + 0.3, delay + 0.6, self._campaign_rank(None))
 
     def on_became_voter(self) -> None:
-        """Set a deadline for a new voter, unless it has one or heartbeats cover the group."""
+        """Set a new voter's election deadline, unless it has one or gets its leader's heartbeats."""
         if self._followed_node is None and self._group.group_id not in self._group.node.elections:
             self._set_deadline(1.0, 1.5)
 
@@ -87,18 +87,19 @@ class ElectionTimer:
             self._set_deadline(1.0, 1.5)
 
     def on_campaign_started(self) -> None:
-        """Set the next deadline after an election has started.
+        """Set the deadline at which the election that has just started is repeated.
 
-        This is needed because the core emits no RoleChanged when a campaign is merely repeated.
+        `on_role_changed` cannot do that, because repeating an election does not always change the role.
         """
         group = self._group
         if group.role in {Role.PRE_CANDIDATE, Role.CANDIDATE}:
             self._set_deadline(0.4, 0.8)
 
     def rely_on_heartbeats(self, node_id: NodeId, led: LedGroup) -> bool:
-        """Rely on the heartbeats of `node_id` from now on, and cancel the deadline.
+        """Cancel the election deadline, because the heartbeats of `node_id` show that the leader lives.
 
-        Return False, and do nothing, unless this replica follows the leader and term of `led`.
+        Return False, and do nothing, unless this replica follows the leader and the term that `led`
+        names.
         """
         group = self._group
         if (
@@ -112,7 +113,10 @@ class ElectionTimer:
         return True
 
     def on_append_received(self, message: AppendEntries) -> None:
-        """Postpone the deadline after an AppendEntries, unless heartbeats cover the group."""
+        """Postpone the election deadline, because the leader has sent an AppendEntries.
+
+        This does nothing while the replica relies on the heartbeats of the leader's node instead.
+        """
         if self._followed_node is not None:
             return
         group = self._group
@@ -124,7 +128,7 @@ class ElectionTimer:
     def on_leader_lost(self) -> None:
         """Schedule an early election, because the leader's node is silent or has restarted.
 
-        The node's heartbeat set has already been discarded.
+        The failure detector has already forgotten which groups that node led.
         """
         self._followed_node = None
         self._last_contact_ms = float("-inf")
@@ -163,8 +167,9 @@ class ElectionTimer:
         node.elections.set_deadline(group.group_id, due_ms)
 
     def _campaign_rank(self, lost: ReplicaId | None) -> int:
-        """Return this voter's rank: 0 for the voter that campaigns first, 1 for the next, and so
-        on.
+        """Return this voter's turn to campaign: 0 for the first voter, 1 for the next, and so on.
+
+        The turns follow the list of voters, beginning after the `lost` leader.
         """
         voters = [v.replica_id for v in self._group.membership.voters]
         own = self._group.replica_id

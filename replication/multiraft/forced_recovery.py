@@ -73,7 +73,7 @@ def _liveness_refusal(
     live_nodes: Container[NodeId],
     startup_wait_ms: float,
 ) -> str | None:
-    """Return why the majority may still be alive, or None if this node has no such evidence."""
+    """Return why the group's majority may still be alive, which forbids a forced recovery, or None."""
     if startup_wait_ms > 0:
         return f"the node started too recently to know which nodes are live: retry in {startup_wait_ms:.0f} ms"
     membership = group.membership

@@ -263,7 +263,11 @@ class RaftGroup(ReplicaDriver):
             await asyncio.shield(durable)
 
     def on_leader_announced(self, term: Term) -> None:
-        """Handle a leader announcement, which matters only if it is from a later recovery epoch."""
+        """Handle another node's announcement that it leads this group in `term`.
+
+        The announcement is ignored unless the term reveals a forced recovery that this replica has
+        missed.
+        """
         if (
             term > self.term
             and recovery_epoch_of(term) > recovery_epoch_of(self.term)
@@ -341,7 +345,11 @@ class RaftGroup(ReplicaDriver):
         )
 
     def _report_unplanned_loss(self, term: Term) -> None:
-        """Report the end of a working leadership, unless it was handed over or its voter removed."""
+        """Record, for a later warning, that this replica has unexpectedly lost its leadership.
+
+        A requested transfer and the leader's removal do not count, nor does a leader that never
+        committed an entry.
+        """
         node = self.node
         membership = self.membership
         is_replaced = self.term > term
@@ -378,20 +386,23 @@ class RaftGroup(ReplicaDriver):
         self._reads.fail_all(lambda: failure or self._not_leader_error())
 
     def _add_to_heartbeats(self) -> None:
-        """Add this group to the heartbeats that go to the nodes of all its members."""
+        """Add this group, which this node leads, to the heartbeats sent to its members' nodes."""
         nodes = dict.fromkeys(r.node_id for r in self.membership.replicas())
         nodes.pop(self.node.node_id, None)
         self.node.liveness.add_led_group(self.group_id, self.term, self.replica_id, tuple(nodes))
         self.update_live_peers()
 
     def update_live_peers(self) -> None:
-        """Step LivePeersChanged if the live peers differ from those that the core knows."""
+        """Notify the Raft core if the set of peers whose nodes respond has changed."""
         live = self.live_peers()
         if live != self.core.live_peers:
             self.step(LivePeersChanged(interned(live)))
 
     def live_peers(self) -> frozenset[ReplicaId]:
-        """Return the peers whose nodes respond, or no peers while this node's disk is stalled."""
+        """Return the peers whose nodes respond to heartbeats.
+
+        Return no peers while this node's disk is stalled, so that the leader steps down.
+        """
         node = self.node
         if node.disk_stalled:
             return frozenset()
@@ -405,7 +416,7 @@ class RaftGroup(ReplicaDriver):
     # -- incoming messages ---------------------------------------------------------------------
 
     def receive(self, node_id: NodeId, message: Message) -> None:
-        """Handle any message other than AppendEntries."""
+        """Handle a Raft message from another node, except AppendEntries (see `receive_append`)."""
         if message.to != self.replica_id or not self.accepts_from(message.sender, node_id):
             return
         if self.is_installing and isinstance(message, TimeoutNow):
@@ -420,10 +431,10 @@ class RaftGroup(ReplicaDriver):
             self.step(MessageReceived(message))
 
     def receive_append(self, node_id: NodeId, message: AppendEntries, data: bytes) -> bool:
-        """Handle an AppendEntries whose frames in `data` have not been validated yet.
+        """Validate the entries in `data`, and handle the AppendEntries that carried them.
 
-        Return False if the disk is behind and the caller should offer the message again. Raises
-        LogCorrupt if the frames are invalid.
+        Return False if the disk is behind, in which case the caller should retry the call later. Raises
+        LogCorrupt if the entries are invalid.
         """
         if (
             self.failed is not None
@@ -460,8 +471,8 @@ class RaftGroup(ReplicaDriver):
     def handle_leader_claim(self, node_id: NodeId, led: LedGroup) -> Term | None:
         """Handle a heartbeat in which a node claims to lead this group.
 
-        Return None if this replica follows that leader, and otherwise the term to report in the
-        refusal.
+        Return None if this replica follows that leader. Otherwise return the term with which the
+        heartbeat response must reject the claim.
         """
         if self.core.is_ignored(led.leader, led.term):
             return Term(0)
@@ -498,7 +509,7 @@ class RaftGroup(ReplicaDriver):
         return self.sender.retry_unanswered(now_ms) or bool(self._reads)
 
     def on_log_installed(self) -> None:
-        """Notify the core and the observers that a durable copy has replaced the log."""
+        """Notify the Raft core and the observers that a snapshot install has replaced the log."""
         self.node.counters.installs_received += 1
         self._queue_notification(lambda observer: observer.on_log_replaced())
         log = self.log

@@ -27,7 +27,10 @@ _REMOVED_MAX = 4_096
 
 
 def hash_of_member(group_id: GroupId, term: Term) -> int:
-    """Return a 64-bit hash of one set member (splitmix64's finalizer). A set's hash is their sum."""
+    """Return a 64-bit hash of a Raft group and its term, using the finalizer of splitmix64.
+
+    `hash_of_set` adds these hashes up.
+    """
     value = (group_id * 0x9E3779B97F4A7C15 + term * 0xD1B54A32D192ED03) & _MASK
     value = ((value ^ (value >> 30)) * 0xBF58476D1CE4E5B9) & _MASK
     value = ((value ^ (value >> 27)) * 0x94D049BB133111EB) & _MASK
@@ -35,16 +38,18 @@ def hash_of_member(group_id: GroupId, term: Term) -> int:
 
 
 def hash_of_set(groups: Iterable[LedGroup]) -> int:
-    """Return the order-independent hash of a set."""
+    """Return a hash of the groups and terms that a heartbeat covers, regardless of their order."""
     return sum(hash_of_member(led.group_id, led.term) for led in groups) & _MASK
 
 
 class SentHeartbeatSet:
-    """The sender's side of a heartbeat set: the groups led here that have a replica on one peer.
+    """The Raft groups that this node's heartbeats to one peer cover: those led here with a replica there.
 
-    Invariant: `_hash` is `hash_of_set` the set. `_version` increases with each change, and is 0 only
-    until the first group is added. `refused` is a subset of the set. `_changed_groups` has at most
-    _REMOVED_MAX more groups than the set.
+    Invariants:
+    - `_hash` is the `hash_of_set` of the groups.
+    - `_version` increases with each change, and is 0 only until the first group is added.
+    - `refused` holds only groups of the set.
+    - `_changed_groups` has at most _REMOVED_MAX more groups than the set.
     """
 
     __slots__ = ("_agreed_version", "_changed_groups", "_groups", "_hash", "_version", "refused")
@@ -104,7 +109,10 @@ class SentHeartbeatSet:
         return Heartbeat(boot_id, self._version, self._hash, None, changes=changes)
 
     def on_response(self, answer: HeartbeatAnswer) -> list[GroupId]:
-        """Process a response. Return the groups whose refusal is new, changed or lifted."""
+        """Record which groups the peer's heartbeat response says that it does not follow.
+
+        Return the groups for which that answer has changed.
+        """
         self._agreed_version = agreed = answer.agreed_set_version
         self._changed_groups = {
             g: version for g, version in self._changed_groups.items() if version > agreed
@@ -121,10 +129,10 @@ class SentHeartbeatSet:
 
 
 class ReceivedHeartbeatSet:
-    """The receiver's side of a heartbeat set: the groups that one peer claims to lead.
+    """The Raft groups that one peer's heartbeats claim that the peer leads.
 
-    Invariant: `followed` and `refused` partition the groups of the agreed set. Both are empty while
-    `version` is 0 and nothing has been agreed.
+    Invariant: each claimed group is either in `followed`, if the local replica accepts that leader, or
+    in `refused`. Both are empty while `version` is 0, which means that no list of groups is known.
     """
 
     __slots__ = ("boot_id", "followed", "refused", "set_hash", "version")
@@ -137,7 +145,7 @@ class ReceivedHeartbeatSet:
         self.refused: dict[GroupId, LedGroup] = {}
 
     def matches(self, heartbeat: Heartbeat) -> bool:
-        """Return whether the heartbeat refers to the agreed set."""
+        """Return whether the heartbeat's boot id, version and hash show that its groups are unchanged."""
         return (
             heartbeat.boot_id == self.boot_id
             and heartbeat.set_version == self.version
@@ -145,10 +153,11 @@ class ReceivedHeartbeatSet:
         )
 
     def update_from_heartbeat(self, heartbeat: Heartbeat) -> list[GroupId] | None:
-        """Update the agreed set to the heartbeat's set. New groups start as refused.
+        """Apply a heartbeat's changes to the list of groups that the peer leads.
 
-        Return the groups that are no longer followed. If the hash does not match, change nothing
-        and return None: the whole set is needed.
+        Return the followed groups that have left the list or changed. New groups begin in `refused`. If
+        the result would not match the heartbeat's hash, change nothing and return None. The peer must
+        then send its whole list.
         """
         changes = {led.group_id: led for led in heartbeat.groups or heartbeat.changes}
         if heartbeat.groups is not None or not heartbeat.set_version:
@@ -172,7 +181,7 @@ class ReceivedHeartbeatSet:
         return self.followed.get(group_id) or self.refused.get(group_id)
 
     def forget(self) -> list[GroupId]:
-        """Discard the agreed set, and return the groups that were followed."""
+        """Forget which groups the peer leads, and return those in which a local replica followed it."""
         followed = list(self.followed)
         self.version = 0
         self.set_hash = 0
@@ -182,17 +191,17 @@ class ReceivedHeartbeatSet:
         return followed
 
     def follow(self, led: LedGroup) -> None:
-        """Mark a refused group as followed."""
+        """Record that the local replica now accepts the peer as the leader of this group."""
         self.refused.pop(led.group_id, None)
         self.followed[led.group_id] = led
 
     def unfollow(self, group_id: GroupId) -> None:
-        """Mark a group as refused, because the local replica now follows another leader or none."""
+        """Record that the local replica of this group no longer accepts the peer as its leader."""
         led = self.followed.pop(group_id, None)
         if led is not None:
             self.refused[group_id] = led
 
     def build_response(self, boot_id: int, refusals: Iterable[LedGroup]) -> HeartbeatAnswer:
-        """Build the response to a heartbeat that matches the agreed set."""
+        """Build a heartbeat response that confirms the known list of groups, except for `refusals`."""
         refused = tuple(refusals)
         return HeartbeatAnswer(boot_id, self.version, refused[:_REFUSED_MAX])

@@ -14,7 +14,7 @@ from replication.types import Term, WriteSequence
 
 
 class MessagesAwaitingFsync:
-    """The messages of one replica that wait for a write, in the order of their effects."""
+    """One replica's outgoing Raft messages that must wait until an earlier write is fsynced, in order."""
 
     __slots__ = ("_messages",)
 
@@ -25,11 +25,14 @@ class MessagesAwaitingFsync:
         return len(self._messages)
 
     def hold(self, after: WriteSequence, message: Message) -> None:
-        """Keep a message until `after` is durable."""
+        """Hold a message back until the write with the sequence number `after` is durable."""
         self._messages.append((after, message))
 
     def release(self, durable: WriteSequence, term: Term, send: Callable[[Message], None]) -> None:
-        """Send the messages that waited for `durable` or an earlier write, and drop stale ones."""
+        """Send the messages that waited for the write `durable` or for an earlier write.
+
+        Messages from a term before `term` are dropped, except vote responses.
+        """
         if not self._messages:
             return
         messages = self._messages

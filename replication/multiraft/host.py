@@ -357,7 +357,7 @@ class MultiRaft:
 
     @property
     def budget(self) -> ReplicationMemoryBudget:
-        """The bytes that the groups hold in memory, and their limits."""
+        """The node's memory use and limits for uncommitted and for not yet fsynced entries."""
         return self._node.budget
 
     @property
@@ -367,12 +367,12 @@ class MultiRaft:
         return 0.0 if oldest_ms is None else max(0.0, self._clock.monotonic_ms() - oldest_ms)
 
     def peer_queues(self) -> Mapping[NodeId, PeerLinkStatus]:
-        """Return, per peer, whether its control stream is up and its queued entry bytes."""
+        """Return, for each peer, whether it is connected and how many bytes of entries wait for it."""
         return self._peers.queues()
 
     @property
     def refusals(self) -> Mapping[NodeId, str]:
-        """The latest reason for each node with which the handshake was refused, by either side."""
+        """For each node with which a handshake was refused, by either side, the latest reason."""
         return self._refusals
 
     # -- groups --------------------------------------------------------------------------------
@@ -393,7 +393,7 @@ class MultiRaft:
             directories.pop(group.group_id, None)
 
     def _on_members_changed(self, group_id: GroupId, membership: Membership) -> None:
-        """Remember which data directories the group's members are in, and connect to them."""
+        """Record the data directory id of each member of a group, and connect to new members' nodes."""
         by_node: dict[NodeId, tuple[DirectoryId, ...]] = {}
         for replica in membership.replicas():
             if replica.node_id != self._identity.node_id:
@@ -424,9 +424,10 @@ class MultiRaft:
         return False
 
     def _flush_commit_if_idle(self, group_id: GroupId) -> bool:
-        """Send an idle group's commit position. Return whether the group stays for the next round.
+        """Send a group's commit position to its followers, unless the group has just appended entries.
 
-        A busy group stays, because its entries carry the commit position.
+        New entries carry the commit position anyway. Return True for such a busy group, so that the
+        timer checks it again.
         """
         group = self._groups.get(group_id)
         return group is not None and (
@@ -528,7 +529,7 @@ class MultiRaft:
             group.on_higher_term_seen(term)
 
     def _before_heartbeat(self, now_ms: float, lateness_ms: float) -> None:
-        """Refresh the peers, compare clocks, and step down if the disk is stalled."""
+        """Update the peer connections, compare clocks, and make leaders step down if the disk stalls."""
         self._node.lost_leaderships.on_heartbeat_timer(now_ms, lateness_ms, self._groups)
         if lateness_ms:
             self._node.outstanding_writes.discount_pause(lateness_ms)
@@ -569,10 +570,10 @@ class MultiRaft:
         )
 
     def check_own_journal(self, heard: PeerJournalPosition) -> str | None:
-        """Check a peer's record of this node's journal position, and stop if the data is outdated.
+        """Stop all groups if a peer's record of this node's journal shows that data was lost here.
 
-        If an earlier process of this node got further than the position from which this process
-        recovered, the data directory is an old copy.
+        The data directory is an old copy if, before its restart, this node reported a later journal
+        position than it has now recovered. Return a description of the loss, or None.
         """
         if heard.boot_id in {0, self._identity.boot_id} or heard.lsn <= self._recovered_lsn:
             return None
@@ -647,9 +648,10 @@ class MultiRaft:
             self._repeat_pre_votes(node_id)
 
     def _repeat_pre_votes(self, node_id: NodeId) -> None:
-        """Repeat the pre-votes of new groups with a replica on a node that has just connected.
+        """Repeat the pre-vote requests of new groups that have a replica on a newly connected node.
 
-        A new group campaigns before the streams to its other nodes are up.
+        A new group starts its first election before the node is connected, so the first requests may be
+        lost.
         """
         for group_id in self._peer_directory_ids.get(node_id, ()):
             group = self._groups.get(group_id)

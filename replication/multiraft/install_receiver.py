@@ -51,11 +51,11 @@ _LOG = logging.getLogger(__name__)
 
 
 class _CopyRefused(Exception):
-    """The copy cannot be accepted. The message is returned to the sender."""
+    """This replica refuses a snapshot install. The exception's message is sent to the leader."""
 
 
 class _CopyInterrupted(_CopyRefused):
-    """The sender ended the stream before the copy was complete."""
+    """The leader ended the stream of a snapshot install before the whole log had arrived."""
 
 
 class _IncomingInstall:
@@ -89,7 +89,7 @@ class InstallReceiver:
         self._suspended = SuspendedInstalls(tasks)
 
     async def receive(self, node_id: NodeId, bulk: BulkReceiver) -> None:
-        """Serve one bulk stream. Raises CallFailed."""
+        """Receive one snapshot install from the node that opened this stream. Raises CallFailed."""
         begin = await bulk.receive()
         if not isinstance(begin, InstallBegin):
             raise CallFailed(StatusCode.INVALID_ARGUMENT, "a copy starts with InstallBegin")
@@ -209,8 +209,9 @@ class InstallReceiver:
         installer: LogInstaller,
         incoming: _IncomingInstall,
     ) -> bool:
-        """Start installing the received part of an interrupted copy. Return False if it is
-        unusable.
+        """Start replacing the log with the part of an interrupted snapshot install that has arrived.
+
+        Return False if that part is not usable.
         """
         if not _may_install_partial_copy(group, begin, installer):
             return False
@@ -242,7 +243,7 @@ class InstallReceiver:
 
 
 def _accept_install(group: RaftGroup, node_id: NodeId, begin: InstallBegin) -> None:
-    """Adopt the sender's term, and check that the copy may replace the log."""
+    """Adopt the leader's term, and raise _CopyRefused unless its snapshot install may replace the log."""
     if begin.to != group.replica_id:
         raise _CopyRefused(f"replica {begin.to} is not here: replica {group.replica_id} is")
     if begin.term < group.term or not group.accepts_from(begin.sender, node_id):
@@ -271,11 +272,11 @@ def _check_may_replace(group: RaftGroup, begin: InstallBegin) -> None:
 def _may_install_partial_copy(
     group: RaftGroup, begin: InstallBegin, installer: LogInstaller
 ) -> bool:
-    """Return whether the received part of a copy may replace the log.
+    """Return whether the received part of an interrupted snapshot install may replace the log.
 
-    That part is committed, like the whole copy, so it need not be from the current term. It must
-    extend beyond everything in the log, and include all that its history needs.
-    A replica that has lost acknowledged entries needs the whole copy.
+    That part holds only committed entries, so it may come from an earlier term. It must reach further
+    than the local log, and far enough for its history to be usable. A replica that has lost
+    acknowledged entries needs the whole install.
     """
     log = group.log
     end = installer.end.end
@@ -286,9 +287,9 @@ def _may_install_partial_copy(
 
 
 def _may_match_beyond_copy(log: ReplicaLog, begin: InstallBegin) -> bool:
-    """Return whether the log extends beyond the copy with entries that the leader may also have.
+    """Return whether the local log has entries past the offered copy's end that the leader may have too.
 
-    The leader cannot have them if the logs already diverge at the copy's start.
+    The leader cannot have those entries if the two logs already differ at the copy's start.
     """
     if log.end.end <= begin.end:
         return False

@@ -44,11 +44,11 @@ _LOG = logging.getLogger(__name__)
 
 
 class InstallRefused(Exception):
-    """The receiver refused the copy, or this node no longer leads."""
+    """A snapshot install was abandoned, because the follower refused it or this node no longer leads."""
 
 
 class InstallSender:
-    """Sends the snapshot installs of all groups of a node.
+    """Sends copies of whole logs (snapshot installs) to followers, for all Raft groups of a node.
 
     Invariant: `_peer_locks` holds a lock for each peer to which a copy was ever sent.
     """
@@ -74,7 +74,10 @@ class InstallSender:
         self._next_warning_at_s: dict[NodeId, float] = {}
 
     def begin_install(self, group: DrivenReplica, to: ReplicaId) -> None:
-        """Carry out BeginInstall in a task, which later steps InstallSucceeded or InstallFailed."""
+        """Start a task that sends a copy of the group's log to the replica `to`.
+
+        The task reports InstallSucceeded or InstallFailed to the Raft core.
+        """
         self._tasks.start(self._run_install(group, to, group.term), f"copy group {group.group_id}")
 
     async def _run_install(self, group: DrivenReplica, to: ReplicaId, term: Term) -> None:
@@ -115,7 +118,7 @@ class InstallSender:
     async def _prepare_and_send_copy(
         self, group: DrivenReplica, to: ReplicaId, node_id: NodeId, term: Term
     ) -> LogPosition:
-        """Send one copy, and return the position at which it ends."""
+        """Send the group's snapshot, history and log to a follower. Return where the sent log ends."""
         self._check_still_leading(group, term)
         snapshot = await group.log.load_snapshot()
         # This comes last, because a log without a history could get one during any later wait.
@@ -224,9 +227,9 @@ class InstallSender:
 
 
 class _OutgoingInstall:
-    """The flow control state of one outgoing snapshot install.
+    """Sends the chunks of one snapshot install, and limits how many bytes are unacknowledged.
 
-    Invariant: `_sent - _received` never exceeds the window by more than one chunk.
+    Invariant: `_sent_bytes - _acknowledged_bytes` never exceeds `_window_bytes` by more than one chunk.
     """
 
     def __init__(
@@ -242,7 +245,7 @@ class _OutgoingInstall:
     async def send(
         self, data: bytes, *, snapshot: bool = False, history: bool = False, last: bool = False
     ) -> None:
-        """Send a chunk once the window has room."""
+        """Send one chunk, after waiting until the receiver has acknowledged enough earlier bytes."""
         while (
             self._sent_bytes
             and self._sent_bytes + len(data) - self._acknowledged_bytes > self._window_bytes
@@ -255,7 +258,10 @@ class _OutgoingInstall:
         )
 
     async def history_end(self) -> Offset:
-        """Wait for the answers to all chunks so far, and return how far the receiver's history reaches."""
+        """Wait until all sent chunks are acknowledged, and return the end of the receiver's history.
+
+        The receiver may have kept a part of the history from an earlier, interrupted install.
+        """
         progress = await self._receive_progress()
         while self._acknowledged_bytes < self._sent_bytes:
             progress = await self._receive_progress()
@@ -280,7 +286,7 @@ class _OutgoingInstall:
 
 
 def membership_at(group: DrivenReplica, offset: Position) -> Membership:
-    """Return the configuration in effect at `offset`, which is the last one appended below it."""
+    """Return the Raft group's members as of `offset`, from the last membership entry below it."""
     memberships = group.log.memberships
     found = memberships[0][1]
     for at, membership in memberships[1:]:

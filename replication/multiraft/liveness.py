@@ -30,7 +30,7 @@ _NEVER = float("-inf")
 
 
 class LivenessListener(Protocol):
-    """Receives the consequences that changes in the liveness of nodes have for groups."""
+    """Receives the failure detector's findings about each Raft group, such as a silent leader."""
 
     def handle_leader_claim(self, node_id: NodeId, led: LedGroup) -> Term | None:
         """Handle a node's claim to lead a group.
@@ -49,7 +49,7 @@ class LivenessListener(Protocol):
         ...
 
     def on_live_peers_changed(self, group_id: GroupId) -> None:
-        """Handle a change in the live peers of a group that this node leads."""
+        """Handle a change in which followers respond, for a group that this node leads."""
         ...
 
     def on_higher_term_seen(self, group_id: GroupId, term: Term) -> None:
@@ -92,8 +92,8 @@ class _PeerLiveness:
 class FailureDetector:
     """Sends this node's heartbeats, and tracks which other nodes are live.
 
-    Invariant: a peer's `answers` and `is_heartbeating` change only together with the calls that notify the
-    groups.
+    Invariant: whenever a peer's `is_responding` or `is_heartbeating` changes, the affected Raft groups
+    are notified in the same step.
     """
 
     def __init__(
@@ -136,7 +136,7 @@ class FailureDetector:
     def add_led_group(
         self, group_id: GroupId, term: Term, leader: ReplicaId, nodes: tuple[NodeId, ...]
     ) -> None:
-        """Add a group that this node leads to the heartbeats for exactly the given nodes."""
+        """Include a group that this node leads in the heartbeats to `nodes`, and to no other nodes."""
         for node_id in nodes:
             self._peer(node_id).sent_set.add(group_id, term, leader)
         for node_id, peer in self._peers.items():
@@ -160,9 +160,9 @@ class FailureDetector:
         return peer is not None and self._is_heartbeat_recent(peer, self._clock.monotonic_ms())
 
     def boot_id_of(self, node_id: NodeId) -> int:
-        """Return the boot id of the process that is sending the node's heartbeats, or 0 if none is.
+        """Return the boot id of the process that is sending that node's heartbeats, or 0 if none is.
 
-        A process whose stream has ended does not count, because it may be dead.
+        A process whose connection to this node has ended does not count, because it may be dead.
         """
         peer = self._peers.get(node_id)
         if peer is None or peer.suspect_since_ms is not None:
@@ -174,7 +174,7 @@ class FailureDetector:
         )
 
     def is_live_follower(self, node_id: NodeId, group_id: GroupId) -> bool:
-        """Return whether the node responded within the election timeout and accepts the group."""
+        """Return whether the node has responded recently, and accepts this node as the group's leader."""
         peer = self._peers.get(node_id)
         return peer is not None and peer.is_responding and group_id not in peer.sent_set.refused
 
@@ -243,7 +243,7 @@ class FailureDetector:
                 self._listener.on_live_peers_changed(group_id)
 
     def mark_suspect(self, node_id: NodeId) -> None:
-        """Mark the node as suspect, because its control stream to this node has ended."""
+        """Shorten the time until a node counts as dead, because its control stream to this node ended."""
         peer = self._peer(node_id)
         if peer.suspect_since_ms is None:
             peer.suspect_since_ms = self._clock.monotonic_ms()
@@ -279,7 +279,7 @@ class FailureDetector:
                     self._listener.on_live_peers_changed(group_id)
 
     def set_neighbours(self, neighbours: Sequence[NodeId]) -> None:
-        """Send heartbeats to these nodes, and forget other nodes once they have fallen silent."""
+        """Set the nodes that get this node's heartbeats. Others are forgotten once they are silent."""
         for node_id in neighbours:
             self._peer(node_id)
         if len(self._peers) > len(neighbours):

@@ -24,7 +24,10 @@ _LOG = logging.getLogger(__name__)
 
 
 class LeadershipLossCause(StrEnum):
-    """The causes of a loss. If several apply, the first is reported, as it explains the others."""
+    """Why a node lost a leadership that it did not hand over.
+
+    If several causes apply, the first one listed here is reported, because it explains the others.
+    """
 
     DISK_STALLED = "disk_stalled"
     PROCESS_PAUSED = "process_paused"
@@ -33,7 +36,10 @@ class LeadershipLossCause(StrEnum):
 
 
 class LostLeaderships:
-    """Gathers the unplanned ends of a node's leaderships. It runs on the heartbeat timer."""
+    """Collects the leaderships that a node lost unexpectedly, and logs one warning with the causes.
+
+    The heartbeat timer drives it.
+    """
 
     def __init__(self, settings: ReplicationSettings) -> None:
         self._timeout_ms = settings.election_timeout_ms
@@ -56,7 +62,10 @@ class LostLeaderships:
         is_replaced: bool,
         silent_nodes: Iterable[NodeId],
     ) -> None:
-        """Record a loss. `is_replaced` says that the replica has learned of a later term."""
+        """Record that this node lost a group's leadership, and determine the likely cause.
+
+        `is_replaced` says that the replica has learned of a later term.
+        """
         # After a pause, the peers' messages may be handled before the overdue heartbeat.
         pause_ms = max(
             self._recent_pause_ms(now_ms), now_ms - self._last_heartbeat_ms - self._interval_ms
@@ -78,7 +87,7 @@ class LostLeaderships:
     def on_heartbeat_timer(
         self, now_ms: float, lateness_ms: float, groups: Container[GroupId]
     ) -> None:
-        """Note how late this heartbeat is, and log the warning if it is due."""
+        """Detect a process pause from how late the timer fired, and log a warning if one is due."""
         self._last_heartbeat_ms = now_ms
         if lateness_ms > self._recent_pause_ms(now_ms):
             self._pause_ms = lateness_ms

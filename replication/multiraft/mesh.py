@@ -47,9 +47,10 @@ _log = logging.getLogger(__name__)
 
 
 class NeighbourMesh:
-    """Tracks this node's neighbours, and which of the other nodes are reported as live.
+    """Chooses the nodes to which this node sends heartbeats (its neighbours).
 
-    Its time advances with each heartbeat, and stands still while the process does not run.
+    It also tracks which other nodes the controllers report as live. Its clock advances by one interval
+    with each heartbeat, and so stands still while the process is paused.
     """
 
     def __init__(
@@ -85,7 +86,7 @@ class NeighbourMesh:
 
     @property
     def is_large_cluster(self) -> bool:
-        """Whether the cluster has too many nodes for a full mesh."""
+        """Whether the cluster is too large for every node to send heartbeats to every other node."""
         return len(self._addresses.nodes()) + 1 > self._settings.full_mesh_nodes_max
 
     def neighbours(self) -> Sequence[NodeId]:
@@ -93,7 +94,11 @@ class NeighbourMesh:
         return list(self._added_ms) if self.is_large_cluster else self._addresses.nodes()
 
     def is_optional_neighbour(self, node_id: NodeId) -> bool:
-        """Return whether this node has no need of its own to keep that node as a neighbour."""
+        """Return whether this node could do without heartbeats to that node.
+
+        It can if that node is no controller, the two share no Raft group, and controllers report who is
+        live.
+        """
         return self._relies_on_reports and not (
             node_id in self._partners
             or node_id in self._controllers
@@ -101,7 +106,7 @@ class NeighbourMesh:
         )
 
     def should_report_to(self, node_id: NodeId) -> bool:
-        """Return whether the responses to a node's heartbeats should carry reports."""
+        """Return whether this controller adds a `ClusterReport` to heartbeat responses to a node."""
         return self.is_reporting and node_id not in self._controllers
 
     def live_nodes(self, live_neighbours: Iterable[NodeId]) -> frozenset[NodeId]:
@@ -118,7 +123,7 @@ class NeighbourMesh:
     # -- events --------------------------------------------------------------------------------
 
     def on_members_changed(self, group_id: GroupId, membership: Membership) -> bool:
-        """Record the members of a local group. Return whether that has added a neighbour."""
+        """Record a local Raft group's members. Return whether this node must connect to a new node."""
         if group_id == METADATA_GROUP:
             voters = (*membership.voters, *membership.old_voters)
             nodes = self._controllers = tuple(dict.fromkeys(voter.node_id for voter in voters))
@@ -139,20 +144,24 @@ class NeighbourMesh:
                 del self._partners[node_id]
 
     def keep_neighbours(self, node_ids: Iterable[NodeId]) -> None:
-        """Make these nodes neighbours for at least LINGER_TIMEOUTS. Unknown nodes are ignored."""
+        """Send heartbeats to these nodes for at least the next LINGER_TIMEOUTS election timeouts.
+
+        Unknown nodes are ignored.
+        """
         for node_id in node_ids:
             if node_id in self._added_ms or node_id in self._addresses.nodes():
                 self._added_ms.setdefault(node_id, self._now_ms)
                 self._needed_ms[node_id] = self._now_ms
 
     def on_report_received(self, node_id: NodeId, report: ClusterReport) -> None:
-        """Record the live nodes of a controller's report."""
+        """Record which nodes a controller has reported as live."""
         self.reports.record_report(node_id, report, self._now_ms)
 
     def update_neighbours(self, live_neighbours: Sequence[NodeId], *, leads_metadata: bool) -> None:
-        """Choose the neighbours for the next heartbeat. `live_neighbours` are the nodes in recent contact.
+        """Choose the nodes that get the next heartbeat. `live_neighbours` are those in recent contact.
 
-        The leader of the metadata counts as a controller even while it removes itself as a voter.
+        The leader of the metadata group counts as a controller, even while it is removing itself as a
+        voter.
         """
         self._now_ms += self._settings.heartbeat_interval_ms
         timeout_ms = self._settings.election_timeout_ms
@@ -192,9 +201,10 @@ class NeighbourMesh:
                 del self._needed_ms[node_id], self._added_ms[node_id]
 
     def _add_fallback_neighbours(self, others: Sequence[NodeId]) -> None:
-        """Add a few neighbours on the way to a full mesh.
+        """Start sending heartbeats to a few more nodes, because the controllers' reports are missing.
 
-        Each node begins after its own id, so that no node is called by all the others at once.
+        Each node begins with the ids that follow its own, so that no node is called by all the others
+        at once.
         """
         own = bisect(others, self._node_id)
         missing = (each for each in (*others[own:], *others[:own]) if each not in self._added_ms)

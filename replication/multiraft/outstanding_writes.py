@@ -11,7 +11,7 @@ from replication.types import GroupId
 
 
 class OutstandingWrites:
-    """The groups that have writes which are not durable yet, with the time since which each waits.
+    """Tracks how long each Raft group has waited for an fsync, in order to detect a stalled disk.
 
     Invariant: `_waiting_since_ms` is ordered by time, because every change moves the group to the end.
     """
@@ -23,7 +23,7 @@ class OutstandingWrites:
         return len(self._waiting_since_ms)
 
     def on_write_started(self, group_id: GroupId, now_ms: float) -> None:
-        """Record a write of the group. If it is already waiting, the earlier time is kept."""
+        """Start timing the group's wait for the disk, unless it already waits for an earlier write."""
         if group_id not in self._waiting_since_ms:
             self._waiting_since_ms[group_id] = now_ms
 
@@ -42,6 +42,6 @@ class OutstandingWrites:
         return next(iter(self._waiting_since_ms.values()), None)
 
     def discount_pause(self, by_ms: float) -> None:
-        """Discount a period of `by_ms` in which the process did not run."""
+        """Shorten all measured waits by `by_ms`, the time for which the process was paused."""
         for group_id in self._waiting_since_ms:
             self._waiting_since_ms[group_id] += by_ms

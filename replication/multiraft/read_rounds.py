@@ -15,7 +15,9 @@ from replication.types import Position
 
 
 class ReadRounds:
-    """The ReadIndex rounds of one group.
+    """Batches one Raft group's linearizable reads, so that they share a confirmation of leadership.
+
+    Each confirmation (ReadIndex) is a round, and is identified by a number called its context.
 
     Invariant: `_running_rounds` maps contexts, in ascending order, to the futures of their readers. A
     replica never reuses a context.
@@ -34,7 +36,10 @@ class ReadRounds:
         return bool(self._running_rounds) or self._next_round is not None
 
     def join_next_round(self) -> asyncio.Future[Position]:
-        """Return the future of the next round. It is shared, so wait through `asyncio.shield`."""
+        """Return a future for the commit position that the next confirmation of leadership yields.
+
+        Several readers share the future, so wait through `asyncio.shield`.
+        """
         if self._next_round is None:
             loop = asyncio.get_running_loop()
             self._next_round = loop.create_future()
@@ -44,19 +49,22 @@ class ReadRounds:
         return self._next_round
 
     def retry(self) -> None:
-        """Start another round in case the running one lost its probes. It confirms both rounds."""
+        """Ask the voters again to confirm this leader, in case the earlier requests were lost.
+
+        Their answers also complete the reads that are already waiting.
+        """
         if self._running_rounds and not self._scheduled:
             self._start_round(self._next_round or asyncio.get_running_loop().create_future())
 
     def complete_round(self, context: int, commit_end: Position) -> None:
-        """Complete a round whose leadership was confirmed."""
+        """Give the readers of one round their commit position, because leadership was confirmed."""
         future = self._running_rounds.pop(context, None)
         if future is not None and not future.done():
             future.set_result(commit_end)
         self._schedule_next_round()
 
     def fail_round(self, context: int, error: Exception) -> None:
-        """Fail a round that the core refused."""
+        """Fail the readers of one round, because the Raft core refused to confirm leadership."""
         future = self._running_rounds.pop(context, None)
         if future is not None:
             fail_future(future, error)

@@ -77,9 +77,9 @@ Frames = tuple[bytes, ...]
 class ReplicaDriver(ABC):
     """Connects the Raft core of one replica to its log and to the network.
 
-    Invariant: `role`, `term`, `leader_replica` and `commit_end` reflect the effects carried out so
-    far, in order. `_last_write` is the core's newest write and `_last_durable_write` its newest durable write, so
-    `_written >= _durable`.
+    Invariant: `role`, `term`, `leader_replica` and `commit_end` reflect the effects carried out so far,
+    in order. `_last_write` numbers the core's newest write, and `_last_durable_write` its newest
+    durable write, so `_last_write >= _last_durable_write`.
     """
 
     # With more than 30 attributes, Python would give each replica a dict of 1.6 kB.
@@ -161,7 +161,10 @@ class ReplicaDriver(ABC):
     # -- stepping ------------------------------------------------------------------------------
 
     def step(self, event: Event, frames: Frames = ()) -> None:
-        """Step the core, now or after the event whose effects are being carried out."""
+        """Pass an event to the Raft core, and carry out the effects that the core returns.
+
+        If the effects of an earlier event are still being carried out, this event is queued behind it.
+        """
         if self.failed is not None:
             return
         self._events.append((event, frames))
@@ -311,7 +314,7 @@ class ReplicaDriver(ABC):
         self.node.budget.add_unsynced_bytes(size)
 
     def on_write_completed(self, write: WriteSequence) -> None:
-        """Handle the completion of this write and all earlier ones, and release held messages."""
+        """Handle the fsync of this write and all earlier ones, and send the messages that awaited it."""
         if self.failed is not None or write <= self._last_durable_write:
             return
         self._last_durable_write = write
@@ -346,12 +349,16 @@ class ReplicaDriver(ABC):
             self.node.peers.send(node_id, self.group_id, message)
 
     def node_of(self, replica_id: ReplicaId) -> NodeId | None:
-        """Return a replica's node, from the configuration or from the replica's own messages."""
+        """Return the node that hosts a replica, as the membership or the replica's own messages say."""
         node_id = self._nodes.get(replica_id)
         return self._non_member_nodes.get(replica_id) if node_id is None else node_id
 
     def accepts_from(self, sender: ReplicaId, node_id: NodeId) -> bool:
-        """Return whether the sender is on that node. A sender that is not a member is trusted."""
+        """Return whether to accept a message of the replica `sender` that arrived from `node_id`.
+
+        A member's message must come from that member's node. A non-member's is accepted from any node,
+        which is remembered for the reply.
+        """
         known = self._nodes.get(sender)
         if known is not None:
             return known == node_id
@@ -376,8 +383,9 @@ class ReplicaDriver(ABC):
             self._notifications.append(notify)
 
     def _notify_observers(self) -> None:
-        """Notify the observers in order. Notifications that they cause are queued behind the
-        others.
+        """Deliver the queued notifications to the observers, in order.
+
+        If an observer causes a further notification, that one is queued behind the others.
         """
         self._notifying = True
         try:
@@ -441,5 +449,5 @@ class ReplicaDriver(ABC):
 
 @lru_cache(VALUES_MAX)
 def _nodes_of(membership: Membership) -> Mapping[ReplicaId, NodeId]:
-    """Return the node of each member. Groups with equal members share the result."""
+    """Map each member's replica id to its node. Groups with equal members share the cached result."""
     return {r.replica_id: r.node_id for r in membership.replicas()}

@@ -40,7 +40,7 @@ class ClusterReportWriter:
         self._leaders_left = 0
 
     def begin_interval(self, live: Iterable[NodeId]) -> None:
-        """Begin a heartbeat interval, in which these nodes are reported as live."""
+        """Set the live nodes to report during the next heartbeat interval, and renew the size budget."""
         self._leaders_left = LEADERS_PER_BEAT
         if (ordered := tuple(sorted(live))) != self._live:
             self._live = ordered
@@ -48,7 +48,10 @@ class ClusterReportWriter:
             self._live_hash = int.from_bytes(digest, "little")
 
     def build_report(self, cursor: ReportCursor | None, time_ms: int) -> ClusterReport:
-        """Return the report for a node that has sent this cursor."""
+        """Build a report of the live nodes and leaders that a node does not know yet.
+
+        `cursor` comes from that node's heartbeat, and says what the node already knows.
+        """
         if cursor is None or cursor.boot_id != self._boot_id:
             cursor = ReportCursor(self._boot_id, 0, 0)
         allowed = LEADERS_PER_REPORT if self._leaders_left > 0 else LEADERS_OVER_BUDGET
@@ -78,12 +81,18 @@ class ClusterReportReader:
         self._sources: dict[NodeId, _ControllerReport] = {}
 
     def cursor(self, node_id: NodeId) -> ReportCursor | None:
-        """Return the cursor for the next heartbeat to a node, or None if it has never reported."""
+        """Return how much of a controller's reports this node knows, to send in the next heartbeat.
+
+        Return None if that node has never sent a report.
+        """
         source = self._sources.get(node_id)
         return None if source is None else source.cursor
 
     def record_report(self, node_id: NodeId, report: ClusterReport, now_ms: float) -> None:
-        """Record a controller's report. The caller handles its leaders and its time."""
+        """Record the live nodes in a controller's report.
+
+        The caller must handle the leaders and the cluster time in the report.
+        """
         cursor = report.cursor
         source = self._sources.get(node_id)
         if source is None:
@@ -99,13 +108,16 @@ class ClusterReportReader:
             source.reported_ms = now_ms
 
     def majority_reported_ms(self, controllers: Sequence[NodeId]) -> float:
-        """Return the latest time since which a majority of the controllers has reported."""
+        """Return when this node last had reports from a majority of the controllers.
+
+        That is the arrival time of the oldest report in the most recent majority.
+        """
         times = [self._sources[each].reported_ms for each in controllers if each in self._sources]
         majority = len(controllers) // 2 + 1
         return sorted(times)[-majority] if len(times) >= majority else _NEVER
 
     def expire(self, before_ms: float) -> None:
-        """Discard the live nodes of the controllers that last reported before this time."""
+        """Forget the lists of live nodes from controllers that have not reported since `before_ms`."""
         for source in self._sources.values():
             if source.live and source.reported_ms < before_ms:
                 source.live, source.cursor = (), _without_live_nodes(source.cursor)

@@ -52,7 +52,7 @@ class PendingGroupRequests:
             self._transfer.set_result(None)
 
     def end_transfer(self) -> None:
-        """Forget the transfer, because its caller no longer waits."""
+        """Forget the pending leadership transfer, because its caller no longer waits for it."""
         self._transfer = None
 
     # -- membership ----------------------------------------------------------------------------
@@ -103,7 +103,7 @@ class PendingGroupRequests:
                 future.set_result(None)
 
     def fail_leadership_waiters(self, error: Exception) -> None:
-        """Fail the futures that wait for an established leadership, as the replica has stopped."""
+        """Fail the futures that wait for this replica to become leader, because it has stopped."""
         waiting = self._leadership_waiters
         self._leadership_waiters = []
         for future in waiting:
@@ -118,7 +118,7 @@ class PendingGroupRequests:
         return future
 
     def on_log_start_committed(self, start: Position) -> None:
-        """Complete the requests for a log start at or below `start`."""
+        """Complete the pending requests to trim the log that this committed `start` satisfies."""
         waiting = self._log_starts
         self._log_starts = []
         for wanted, future in waiting:
@@ -128,7 +128,10 @@ class PendingGroupRequests:
                 future.set_result(None)
 
     def fail(self, error: Callable[[], Exception]) -> None:
-        """Fail the pending requests after leadership has ended. A transfer may still succeed."""
+        """Fail the pending membership change and log trims, because this replica no longer leads.
+
+        A pending leadership transfer is left alone, because it may still succeed.
+        """
         self.fail_membership_change(error())
         waiting = self._log_starts
         self._log_starts = []

@@ -9,10 +9,10 @@ from replication.types import GroupId
 
 
 class GroupRoundTimer:
-    """Calls `act` for each group that has joined the next round, after a delay.
+    """A shared timer that calls the callback `act` for each Raft group added since it last fired.
 
-    `act` returns whether the group also joins the following round. No timer runs while no group has
-    joined.
+    If `act` returns True, the group is added again for the next firing. The timer does not run while no
+    group is added.
     """
 
     def __init__(self, delay_ms: float, act: Callable[[GroupId], bool]) -> None:
@@ -26,7 +26,7 @@ class GroupRoundTimer:
         return len(self._groups)
 
     def add(self, group_id: GroupId) -> None:
-        """Add the group to the next round."""
+        """Run the callback for this group when the timer next fires, and start the timer if necessary."""
         if self._stopped:
             return
         self._groups[group_id] = None
@@ -34,11 +34,11 @@ class GroupRoundTimer:
             self._timer = asyncio.get_running_loop().call_later(self._delay_s, self._run_round)
 
     def discard(self, group_id: GroupId) -> None:
-        """Remove the group from the next round."""
+        """Do not run the callback for this group when the timer next fires."""
         self._groups.pop(group_id, None)
 
     def stop(self) -> None:
-        """Cancel the next round and accept no more groups."""
+        """Cancel the timer, and ignore the groups that are added later."""
         self._stopped = True
         self._groups.clear()
         if self._timer is not None:

@@ -49,7 +49,10 @@ class _SuspendedInstall:
 
 
 class SuspendedInstalls:
-    """The interrupted installs of one node, of which each group has at most one."""
+    """Keeps the files of a node's interrupted snapshot installs, so that the leader can resume them.
+
+    Each Raft group has at most one such install.
+    """
 
     def __init__(self, tasks: TaskOwner) -> None:
         self._tasks = tasks
@@ -70,7 +73,10 @@ class SuspendedInstalls:
         return suspended.task is not None
 
     async def resume_or_discard(self, group: RaftGroup, begin: InstallBegin) -> LogInstaller | None:
-        """Return the installer that this attempt continues, or else delete the group's staged part."""
+        """Return the installer of the group's interrupted install, if the new attempt can continue it.
+
+        Otherwise delete the files of the interrupted install, if any, and return None.
+        """
         if (suspended := self._suspended.get(group.group_id)) is None:
             return None
         installer = suspended.installer if suspended.is_continued_by(group, begin) else None

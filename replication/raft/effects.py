@@ -49,7 +49,7 @@ ControlBody = LeaderNoOp | Membership | LogStartMoved
 
 @value_object
 class PersistHardState:
-    """Make term and vote durable."""
+    """Instructs the driver to make the replica's term and vote durable."""
 
     write: WriteSequence
     state: HardState
@@ -57,7 +57,7 @@ class PersistHardState:
 
 @value_object
 class AppendProposal:
-    """Append the proposed entries at [base, end) in `term`."""
+    """Instructs the driver to append a client's proposed entries at [base, end), in `term`."""
 
     write: WriteSequence
     token: int
@@ -73,7 +73,7 @@ class AppendProposal:
 
 @value_object
 class AppendControl:
-    """Frame and append a control entry at [base, base + 1) in `term`."""
+    """Instructs the driver to encode a control entry, and to append it at `base` in `term`."""
 
     write: WriteSequence
     base: Position
@@ -83,7 +83,10 @@ class AppendControl:
 
 @value_object
 class AppendReceived:
-    """Append the entries of the AppendEntries that was just stepped, starting at index `first`."""
+    """Instructs the driver to append the entries of the AppendEntries that has just arrived.
+
+    The entries before the index `first` are skipped, because the log already has them.
+    """
 
     write: WriteSequence
     first: int
@@ -91,7 +94,7 @@ class AppendReceived:
 
 @value_object
 class TruncateLog:
-    """Remove all entries at and above `end`. Committed entries are never affected."""
+    """Instructs the driver to remove all entries from `end` on. They are never committed ones."""
 
     write: WriteSequence
     end: Position
@@ -99,7 +102,10 @@ class TruncateLog:
 
 @value_object
 class Send:
-    """Send a message once the write `after` is durable, or immediately if `after` is 0."""
+    """Instructs the driver to send a Raft message once the write with the number `after` is durable.
+
+    If `after` is 0, the message is sent immediately.
+    """
 
     message: Message
     after: WriteSequence
@@ -107,10 +113,10 @@ class Send:
 
 @value_object
 class SendEntries:
-    """Send whole entries that follow `previous`: at most `max_bytes`, but at least one entry.
+    """Instructs the driver to send a peer the entries that follow `previous`, up to `max_bytes`.
 
-    The driver reads them, immediately or later, and then steps EntriesSent. At most one SendEntries
-    is outstanding per peer.
+    At least one entry is sent, however large. The driver reads the entries, immediately or later, and
+    then reports EntriesSent. At most one SendEntries is outstanding per peer.
     """
 
     to: ReplicaId
@@ -120,9 +126,9 @@ class SendEntries:
 
 @value_object
 class BeginInstall:
-    """Copy the committed log to the peer over the bulk stream (a snapshot install).
+    """Instructs the driver to send a peer a copy of the committed log (a snapshot install).
 
-    The driver then steps InstallSucceeded or InstallFailed.
+    The driver then reports InstallSucceeded or InstallFailed.
     """
 
     to: ReplicaId
@@ -130,7 +136,7 @@ class BeginInstall:
 
 @value_object
 class CommitAdvanced:
-    """Everything below `end` is committed."""
+    """Notifies the driver that all entries below `end` are committed."""
 
     end: Position
 
@@ -144,7 +150,10 @@ class LogStartCommitted:
 
 @value_object
 class NotifyCommit:
-    """Some followers lack the commit position. Step CommitFlush within a few milliseconds."""
+    """Asks the driver for a CommitFlush event within a few milliseconds.
+
+    The leader emits this effect when some followers have not been sent the newest commit position.
+    """
 
 
 @value_object
@@ -176,14 +185,17 @@ class MembershipChanged:
 
 @value_object
 class MembershipChangeRejected:
-    """The core rejected a ChangeMembership or ForceMembership event."""
+    """The Raft core refused a request to change the group's members, whether ordinary or forced."""
 
     reason: str
 
 
 @value_object
 class ReadReady:
-    """Reads of `context` may be served once `commit_end` is applied."""
+    """Leadership is confirmed, so a linearizable read may be served once `commit_end` is applied.
+
+    `context` is the number that identified the read in ReadRequested.
+    """
 
     context: int
     commit_end: Position
@@ -191,7 +203,10 @@ class ReadReady:
 
 @value_object
 class ReadRefused:
-    """The reads of `context` cannot be served here, for example because this is not the leader."""
+    """A linearizable read cannot be served here, for example because this replica is not the leader.
+
+    `context` is the number that identified the read in ReadRequested.
+    """
 
     context: int
 

@@ -20,10 +20,10 @@ from replication.types import ReplicaId, Term, WriteSequence
 
 
 class Campaign:
-    """The votes of one election or pre-vote round.
+    """The votes that a candidate has received in one election or pre-vote round.
 
-    Invariant: all votes are for `term`. In an election, the candidate's own vote counts only once
-    `own_write` is durable.
+    Invariant: all votes are for `term`. In an election, the candidate's own vote counts only once the
+    write that stores it (`own_write`) is durable.
     """
 
     __slots__ = ("_granted", "own_write", "pre_vote", "term")
@@ -44,10 +44,10 @@ class Campaign:
 
 
 def may_campaign(state: RaftReplicaState) -> bool:
-    """Return whether the replica's log is intact and it is a voter, or may still be needed as one.
+    """Return whether the replica may start an election: its log must be intact, and it must be a voter.
 
-    If only the removed replica has the entry that removes it, no other replica can be elected. It
-    therefore keeps campaigning until that entry is known to be committed (section 4.2.2).
+    A replica that is being removed counts as a voter until its removal is known to be committed. If it
+    alone has the entry that removes it, no other replica can be elected (Raft thesis section 4.2.2).
     """
     memberships = state.memberships
     own = state.replica_id
@@ -57,7 +57,10 @@ def may_campaign(state: RaftReplicaState) -> bool:
 
 
 def request_pre_votes(state: RaftReplicaState) -> Campaign:
-    """Start a pre-vote round for the next term. Nothing is written or promised."""
+    """Ask the voters whether they would vote for this replica in the next term (Raft's PreVote).
+
+    No replica changes its term or its vote for this.
+    """
     state.change_role(Role.PRE_CANDIDATE, None)
     campaign = Campaign(Term(state.term + 1), pre_vote=True, own_write=NO_WRITE)
     campaign.record_vote(state.replica_id)
@@ -79,10 +82,10 @@ def request_votes(state: RaftReplicaState, *, transfer: bool) -> Campaign:
 
 
 def campaign_among_survivors(state: RaftReplicaState) -> Campaign:
-    """Start the election among the survivors of a forced recovery.
+    """Start the election that follows a forced recovery, in which only the surviving replicas vote.
 
-    The requests and the candidate's own vote wait until the entry that names the survivors is
-    durable.
+    The vote requests and the candidate's own vote wait until the membership entry that lists the
+    survivors is durable.
     """
     state.change_role(Role.CANDIDATE, None)
     written = state.writes.write_covering(state.terms.end.end)
@@ -103,10 +106,10 @@ def _send_vote_requests(state: RaftReplicaState, campaign: Campaign, *, transfer
 
 
 def log_is_up_to_date(state: RaftReplicaState, request: VoteRequest) -> bool:
-    """Return whether the candidate's log is at least as up to date as this one (section 3.6.1).
+    """Return whether the candidate's log is at least as up to date as this replica's (section 3.6.1).
 
-    The result is False if this log needs an install, or if the candidate's log is from an outdated
-    recovery epoch.
+    The result is False if this replica's log is damaged, or if the candidate's log predates a forced
+    recovery that this replica knows of.
     """
     return (
         not state.needs_install
@@ -116,7 +119,10 @@ def log_is_up_to_date(state: RaftReplicaState, request: VoteRequest) -> bool:
 
 
 def answer_pre_vote(state: RaftReplicaState, request: VoteRequest, *, leader_live: bool) -> None:
-    """Reply whether the vote would be granted, without changing the term or the vote."""
+    """Reply to a pre-vote request with whether this replica would vote for the candidate.
+
+    The replica's term and vote do not change.
+    """
     granted = request.term > state.term and not leader_live and log_is_up_to_date(state, request)
     term = request.term if granted else state.term
     response = VoteResponse(state.replica_id, request.sender, term, granted, pre_vote=True)
@@ -139,6 +145,9 @@ def answer_vote(state: RaftReplicaState, request: VoteRequest) -> None:
 
 
 def refuse_vote(state: RaftReplicaState, request: VoteRequest) -> None:
-    """Deny a vote without adopting its term, because the leader is alive (section 4.2.3)."""
+    """Deny a vote request without adopting its term, because the current leader is still alive.
+
+    See Raft thesis section 4.2.3.
+    """
     response = VoteResponse(state.replica_id, request.sender, state.term, False, request.pre_vote)
     state.send(response, state.hard_state_write)

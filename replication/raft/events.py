@@ -54,8 +54,8 @@ class HigherTermSeen:
 class LivePeersChanged:
     """The set of peers whose nodes responded within the election timeout has changed.
 
-    `live` excludes the local replica. A leader without a live quorum steps down (CheckQuorum,
-    section 6.2). A peer that has returned is sent the entries that it lacks.
+    `live` excludes the local replica. A leader without a live quorum steps down (CheckQuorum, section
+    6.2). A peer that responds again is sent the entries that it lacks.
     """
 
     live: frozenset[ReplicaId]
@@ -63,16 +63,16 @@ class LivePeersChanged:
 
 @value_object
 class WriteCompleted:
-    """This write, and every earlier one of the group, is durable."""
+    """The log write with this sequence number is durable, and so are the group's earlier writes."""
 
     write: WriteSequence
 
 
 @value_object
 class Propose:
-    """A client wants to append entries of `span` positions. The driver steps this only on a leader.
+    """A client wants to append entries that take `span` log positions. Only a leader gets this event.
 
-    The same step returns `token` in an AppendProposal.
+    If the leader accepts the entries, it returns an AppendProposal effect with the same `token`.
     """
 
     token: int
@@ -91,10 +91,10 @@ class ProposeLogStart:
 
 @value_object
 class EntriesSent:
-    """The driver carried out a SendEntries, and the entries in [previous.end, last.end) are in
-    flight.
+    """The driver has sent a peer the entries that a SendEntries effect asked for.
 
-    `last` is the position after the last entry sent. It equals `previous` if nothing was sent.
+    The entries in [previous.end, last.end) are now in flight. `last` equals `previous` if nothing was
+    sent.
     """
 
     to: ReplicaId
@@ -131,7 +131,7 @@ class TransferLeadership:
 
 @value_object
 class TransferExpired:
-    """The transfer took longer than an election timeout, so the leader accepts proposals again."""
+    """A leadership transfer has exceeded the election timeout, so the leader accepts proposals again."""
 
 
 @value_object
@@ -163,7 +163,8 @@ class ForceMembership:
 class LeaderAnnounced:
     """A node announced that it leads the group in `term`.
 
-    If that term is in a later recovery epoch, a forced recovery has left this replica behind.
+    If that term is in a later recovery epoch, an operator has forced the group to continue without this
+    replica.
     """
 
     term: Term
@@ -186,7 +187,7 @@ class InstallFailed:
 
 @value_object
 class LogInstalled:
-    """This replica's log was replaced by a durable copy of committed bytes."""
+    """A snapshot install has durably replaced this replica's log with a copy of committed entries."""
 
     start: LogPosition
     end: LogPosition
@@ -198,16 +199,16 @@ class LogInstalled:
 
 @value_object
 class InstallRequested:
-    """Part of this log is damaged and the peers have deleted that part, so ask for a snapshot
-    install.
+    """This follower needs a snapshot install, because its log has damage that no peer can repair.
 
-    The replica's votes and acknowledgements remain valid, so it keeps participating meanwhile.
+    The peers have already deleted the damaged range. The replica's votes and acknowledgements remain
+    valid, so it keeps participating meanwhile.
     """
 
 
 @value_object
 class LogReleased:
-    """A state machine's snapshot covers the log below `start`; it was trimmed locally."""
+    """This replica has trimmed its own log below `start`, because a snapshot covers those entries."""
 
     start: LogPosition
 

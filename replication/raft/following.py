@@ -82,9 +82,9 @@ def request_install(state: RaftReplicaState) -> None:
 
 
 def _can_join_recovery_epoch(state: RaftReplicaState, message: AppendEntries) -> bool:
-    """Return whether this log can be continued into the leader's recovery epoch.
+    """Return whether a follower can keep its log when it first meets the leader after a forced recovery.
 
-    It cannot if entries that are committed or already deleted here differ from the leader's.
+    It cannot if entries that the follower has committed or already deleted differ from the leader's.
     """
     terms = state.terms
     commit_end = state.commit_end

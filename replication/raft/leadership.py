@@ -38,10 +38,11 @@ from replication.types import LogPosition, Membership, Position, ReplicaId
 
 
 class RaftLeadership:
-    """The state and behaviour that a replica has only while it leads.
+    """The state and logic that a Raft replica has only while it is the leader.
 
-    Invariant: `is_established` is true exactly when an entry of the term is committed. `own_progress.match` is
-    the durable end of the leader's log, so the leader's copy counts like any other.
+    Invariant: `is_established` is true exactly when an entry of the leader's term is committed.
+    `own_progress.match` is the durable end of the leader's own log, which counts towards a majority
+    like a follower's.
     """
 
     __slots__ = (
@@ -88,7 +89,7 @@ class RaftLeadership:
         )
 
     def append_no_op(self) -> None:
-        """Append the term's first entry."""
+        """Append the empty entry with which a new leader begins its term."""
         self._state.append_control(LeaderNoOp())
 
     @property
@@ -110,7 +111,10 @@ class RaftLeadership:
         self.flow.send_new_entries()
 
     def propose_log_start(self, start: Position) -> None:
-        """Append an entry that moves the log's start, if `start` is ahead of it and committed."""
+        """Append an entry that trims the log below `start`.
+
+        Nothing is appended unless `start` is committed and lies beyond the log's present start.
+        """
         if self._state.terms.start.end < start <= self._state.commit_end:
             self._state.append_control(LogStartMoved(start))
             self.flow.send_new_entries()
@@ -133,7 +137,10 @@ class RaftLeadership:
             self.commit_if_quorum()
 
     def commit_if_quorum(self) -> None:
-        """Commit what a majority has fsynced, if it is of this term (section 3.6.2)."""
+        """Commit the entries that a majority has fsynced, if the last of them is from the current term.
+
+        See Raft thesis section 3.6.2.
+        """
         state = self._state
         end = joint_majority_end(
             [p.match for p in self._voters], [p.match for p in self._old_voters]
@@ -167,7 +174,11 @@ class RaftLeadership:
             self.begin_read(context)
 
     def _hand_over_after_removal(self) -> None:
-        """Send the final commit position, and ask the most up-to-date voter to take over (4.2.2)."""
+        """Hand over leadership, because this leader's removal from the group has committed.
+
+        The followers get the final commit position, and the most up-to-date voter is asked to start an
+        election (Raft thesis section 4.2.2).
+        """
         self.must_step_down = True
         self.flow.flush_commit(stepping_down=True)
         ready = [p for p in self._voters if p is not self.own_progress and p.state is REPLICATE]
@@ -217,7 +228,10 @@ class RaftLeadership:
         self._hand_over_if_ready(peer)
 
     def abort_transfer(self) -> None:
-        """Accept proposals again. The target may still win an election and depose this leader."""
+        """Give up a leadership transfer, and accept proposals again.
+
+        The transfer's target may still win an election and depose this leader.
+        """
         self.transfer_target = None
 
     def _hand_over_if_ready(self, peer: PeerProgress) -> None:
@@ -235,7 +249,10 @@ class RaftLeadership:
     # Reads (section 6.4) ----------------------------------------------------------------------
 
     def begin_read(self, context: int) -> None:
-        """Confirm leadership for a read. Defer it until an entry of this term has committed."""
+        """Ask the voters to confirm that this replica still leads, for a linearizable read.
+
+        The request is deferred until an entry of the leader's term has committed.
+        """
         state = self._state
         if not self.is_established:
             self._refuse_read(self._reads.park(context))
@@ -257,7 +274,7 @@ class RaftLeadership:
             self._state.effects.append(ReadRefused(context))
 
     def on_leadership_echo(self, echo: LeadershipEcho) -> None:
-        """Handle a replica's confirmation that it is still in this term."""
+        """Count a voter's confirmation of this leader, and release the reads that now have a majority."""
         state = self._state
         for context, commit_end in self._reads.record_confirmation(
             echo.sender, echo.context, state.replica_id, state.memberships.current

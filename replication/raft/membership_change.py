@@ -50,14 +50,17 @@ def change_refusal_reason(
 
 
 def first_membership_of_change(current: Membership, target: Membership) -> Membership:
-    """Return the configuration to append first: joint if the voters change, else the target."""
+    """Return the first configuration to append on the way from `current` to `target`.
+
+    That is a joint configuration of both if the voters change, and otherwise `target` itself.
+    """
     if target.voters == current.voters:
         return target
     return Membership(target.voters, current.voters, target.learners, target.version)
 
 
 def leave_joint(joint: Membership) -> Membership:
-    """Return the configuration that follows a joint one."""
+    """Return the configuration that ends a joint consensus, in which the old voters no longer count."""
     invariant(joint.joint, "a configuration to leave is not joint", membership=joint)
     return Membership(joint.voters, (), joint.learners, joint.version)
 
@@ -93,7 +96,7 @@ class MembershipHistory:
         self.current = membership
 
     def truncate(self, cut: Position) -> bool:
-        """Drop the entries at and above `cut`. Return whether that reverted a configuration."""
+        """Forget the configurations from the log position `cut` on. Return whether there were any."""
         before = len(self._history)
         while len(self._history) > 1 and self._history[-1][0] >= cut:
             self._history.pop()
@@ -101,7 +104,7 @@ class MembershipHistory:
         return len(self._history) < before
 
     def commit(self, end: Position) -> bool:
-        """Commit the entries below `end`. Return whether that committed a configuration."""
+        """Note that the log is committed below `end`. Return whether a new configuration is committed."""
         history = self._history
         before = len(history)
         while len(history) > 1 and history[1][0] < end:

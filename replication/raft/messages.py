@@ -34,7 +34,11 @@ class VoteResponse:
 
 @value_object
 class AppendEntries:
-    """Entries that follow `previous`. An empty one is a probe or reports the commit position."""
+    """Raft's AppendEntries request, which carries the entries that follow the position `previous`.
+
+    A request without entries checks where the follower's log matches, or only reports the commit
+    position.
+    """
 
     sender: ReplicaId
     to: ReplicaId
@@ -90,7 +94,7 @@ class LeadershipProbe:
 
 @value_object
 class LeadershipEcho:
-    """The response to a LeadershipProbe. It carries the responder's own term."""
+    """A voter's response to a leader's request to confirm its leadership, with the voter's own term."""
 
     sender: ReplicaId
     to: ReplicaId

@@ -20,10 +20,11 @@ NO_WRITE = WriteSequence(0)
 
 
 class PendingWrites:
-    """Numbers the writes of one log and tracks its durable end.
+    """Gives each write of one Raft log a sequence number, and tracks how far the log is durable.
 
-    Invariant: `_pending` holds (write, end) pairs, strictly ascending in both. Every write is above
-    `durable_write`, every end is above `durable_end`, and no end exceeds the log's end.
+    Invariant: `_pending` holds a (sequence number, log end) pair for each append that is not durable
+    yet, strictly ascending in both. Every number is above `durable_write`, every end is above
+    `durable_end`, and no end exceeds the log's end.
     """
 
     __slots__ = ("_last_issued", "_pending", "durable_end", "durable_write")
@@ -35,19 +36,22 @@ class PendingWrites:
         self._pending: list[tuple[WriteSequence, Position]] = []
 
     def next_write_number(self) -> WriteSequence:
-        """Return the number for a write that does not change the entries."""
+        """Return a new sequence number for a write that appends no entries, such as that of a vote."""
         self._last_issued += 1
         return WriteSequence(self._last_issued)
 
     def append(self, end: Position) -> WriteSequence:
-        """Return the number for a write that extends the log to `end`."""
+        """Record a write that extends the log to `end`, and return the write's sequence number."""
         self._last_issued += 1
         write = WriteSequence(self._last_issued)
         self._pending.append((write, end))
         return write
 
     def truncate(self, cut: Position) -> WriteSequence:
-        """Number a write that removes [cut, ...), and cap earlier writes at `cut`."""
+        """Record a write that removes the entries from `cut` on, and return its sequence number.
+
+        When earlier appends complete, they then count as durable only up to `cut`.
+        """
         pending = self._pending
         lowered: WriteSequence | None = None
         while pending and pending[-1][1] >= cut:
@@ -78,7 +82,10 @@ class PendingWrites:
         return done > 0
 
     def write_covering(self, end: Position) -> WriteSequence:
-        """Return the write that makes [.., end) durable, or 0 if that range is already durable."""
+        """Return the number of the first write after which the log is durable up to `end`.
+
+        Return 0 if the log is already durable that far.
+        """
         if end <= self.durable_end:
             return NO_WRITE
         found = NO_WRITE
@@ -94,6 +101,6 @@ class PendingWrites:
         return write if write > self.durable_write else NO_WRITE
 
     def replace(self, durable_end: Position) -> None:
-        """Forget all pending appends, because a durable copy has replaced the log."""
+        """Forget all pending appends, because a snapshot install has durably replaced the log."""
         self._pending.clear()
         self.durable_end = durable_end

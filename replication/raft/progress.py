@@ -31,10 +31,11 @@ INSTALL = ProgressState.INSTALL
 
 
 class PeerProgress:
-    """One peer's position in the log. The leader also has one for itself, and uses only its
-    `match`.
+    """The leader's record of what one follower has stored, and of what is in flight to that follower.
 
-    Invariant: match <= next.end. The peer has fsynced its log up to `match`, which decreases only
+    The leader also has one for itself, of which it uses only `match`.
+
+    Invariant: `match <= next.end`. The peer has fsynced its log up to `match`, which decreases only
     when the peer reports that it lost its log. `inflight_bytes` is the sum over `_inflight`.
     """
 
@@ -70,7 +71,7 @@ class PeerProgress:
         self.inflight_bytes = 0
 
     def record_sent(self, last: LogPosition, size_bytes: int) -> None:
-        """Record that the entries up to `last` are in flight, in state REPLICATE."""
+        """Record that the entries up to `last` were sent to the peer, and are not acknowledged yet."""
         self.next = last
         self._inflight.append((last.end, size_bytes))
         self.inflight_bytes += size_bytes
@@ -90,15 +91,21 @@ class PeerProgress:
         return True
 
     def become_probe(self, position: LogPosition) -> None:
-        """Enter state PROBE at `position`. Messages in flight are treated as lost."""
+        """Switch to searching for the point where the peer's log matches, beginning at `position`.
+
+        Messages in flight are treated as lost.
+        """
         self._reset_state(PROBE, position)
 
     def become_replicate(self, position: LogPosition) -> None:
-        """Enter state REPLICATE at `position`, up to which the logs agree."""
+        """Switch to sending pipelined appends from `position`, up to which the peer's log matches."""
         self._reset_state(REPLICATE, position)
 
     def become_install(self, floor: Position | None) -> None:
-        """Enter state INSTALL. The install may begin once the commit position has reached `floor`."""
+        """Switch to sending the peer a snapshot install instead of appends.
+
+        The install may begin once the leader's commit position has reached `floor`.
+        """
         self._reset_state(INSTALL, self.next)
         self.install_floor = floor
 

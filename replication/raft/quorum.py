@@ -9,9 +9,9 @@ from replication.types import Membership, Position, Replica
 
 
 def majority_end(ends: list[Position]) -> Position:
-    """Return the greatest end that a majority has reached.
+    """Return the highest log position that a majority of the voters has reached.
 
-    `ends` has one value per voter, and is sorted in place.
+    `ends` has the position of each voter, and is sorted in place.
     """
     invariant(ends, "a configuration has no voters")
     ends.sort()
@@ -20,9 +20,9 @@ def majority_end(ends: list[Position]) -> Position:
 
 
 def joint_majority_end(ends: list[Position], old_ends: list[Position]) -> Position:
-    """Return the greatest end that a majority of each configuration has reached.
+    """Return the highest log position that majorities of both the new and the old voters have reached.
 
-    `old_ends` is empty if the configuration is not joint.
+    `old_ends` is empty unless the group is in joint consensus.
     """
     end = majority_end(ends)
     return min(end, majority_end(old_ends)) if old_ends else end

@@ -88,15 +88,21 @@ class ReadableReplica:
 
     @property
     def is_left_behind_by_recovery(self) -> bool:
-        """Whether the log predates a known forced recovery. See `recovery_epochs`."""
+        """Whether this replica knows of a forced recovery that its log does not include yet.
+
+        See `recovery_epochs`.
+        """
         return is_left_behind(self._state)
 
     def forced_recovery_refusal(self, survivors: Sequence[ReplicaId]) -> str | None:
-        """Return why ForceMembership would be rejected, or None if it would be accepted."""
+        """Return why this replica would refuse a forced recovery with these survivors, or None."""
         return forced_recovery_refusal(self._state, survivors)
 
     def is_ignored(self, sender: ReplicaId, term: Term) -> bool:
-        """Return whether messages of that sender and term are ignored. See `recovery_epochs`."""
+        """Return whether to ignore a message of this term, because a forced recovery removed its sender.
+
+        See `recovery_epochs`.
+        """
         return is_ignored(self._state, sender, term)
 
     @property
@@ -112,9 +118,7 @@ class ReadableReplica:
 
     @property
     def accepts_proposals(self) -> bool:
-        """Whether this replica leads with no transfer in progress, so Propose yields
-        AppendProposal.
-        """
+        """Whether this replica accepts new entries: it leads, and is not transferring its leadership."""
         leadership = self._leadership
         return leadership is not None and leadership.accepts_proposals
 
@@ -124,7 +128,7 @@ class ReadableReplica:
         return self._leadership.transfer_target if self._leadership is not None else None
 
     def match_ends(self) -> Mapping[ReplicaId, Position]:
-        """Return the fsynced match position of each member. It is empty except on the leader."""
+        """Return how far each member has fsynced this leader's log. It is empty on other replicas."""
         leadership = self._leadership
         if leadership is None:
             return {}

@@ -21,10 +21,11 @@ class _PendingRead:
 
 
 class PendingReads:
-    """The reads that wait for confirmation during one leadership, in the order of their arrival.
+    """The linearizable reads that wait until a majority confirms the leader, oldest first.
 
-    Invariant: at most `limit` reads are held, including parked ones, and their contexts are
-    distinct.
+    Each read is identified by a number, its context.
+
+    Invariant: at most `limit` reads are held, including deferred ones, and their contexts are distinct.
     """
 
     __slots__ = ("_awaiting_confirmation", "_limit", "_parked")
@@ -39,26 +40,29 @@ class PendingReads:
 
     @property
     def newest(self) -> int | None:
-        """Context of the newest read that is being confirmed."""
+        """The context (identifying number) of the newest read that awaits confirmation, or None."""
         return next(reversed(self._awaiting_confirmation), None)
 
     def park(self, context: int) -> int | None:
-        """Hold a read until an entry of the term commits. Return the context it evicted, if any."""
+        """Defer the read `context` until the leader has committed an entry of its own term.
+
+        If an older read was dropped to make room, return that read's context.
+        """
         evicted = self._evict_if_full(context)
         self._parked[context] = None
         return evicted
 
     def unpark(self) -> tuple[int, ...]:
-        """Remove and return the parked reads, oldest first."""
+        """Remove the reads that waited for the leader's first commit, and return them oldest first."""
         parked = tuple(self._parked)
         self._parked = {}
         return parked
 
     def begin(self, context: int, commit_end: Position) -> int | None:
-        """Hold a read until leadership is confirmed. Return the context it evicted, if any.
+        """Hold the read `context` until a majority confirms that this replica still leads.
 
-        When there is no room, the oldest read is evicted, because its probe is the most likely to
-        have been lost.
+        If there is no room, the oldest read is dropped and its context is returned. That read's
+        requests for confirmation are the most likely to have been lost.
         """
         evicted = self._evict_if_full(context)
         self._awaiting_confirmation[context] = _PendingRead(commit_end)
@@ -67,7 +71,11 @@ class PendingReads:
     def record_confirmation(
         self, sender: ReplicaId, context: int, own: ReplicaId, membership: Membership
     ) -> list[tuple[int, Position]]:
-        """Record a voter's echo. Return the confirmed reads and commit positions, oldest first."""
+        """Record that a voter has confirmed the leader for the read `context`.
+
+        Return the context and commit position of each read that a majority has now confirmed, oldest
+        first.
+        """
         read = self._awaiting_confirmation.get(context)
         if read is None:
             return []
@@ -83,7 +91,7 @@ class PendingReads:
         return ready
 
     def drain(self) -> tuple[int, ...]:
-        """Remove and return the contexts of all reads, oldest first."""
+        """Remove all waiting reads, and return their contexts (identifying numbers), oldest first."""
         every = (*self._awaiting_confirmation, *self._parked)
         self._awaiting_confirmation = {}
         self._parked = {}

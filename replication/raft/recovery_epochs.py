@@ -42,34 +42,31 @@ RECOVERY_EPOCH_BITS: Final = 32
 
 
 def recovery_epoch_of(term: Term) -> int:
-    """Return the recovery epoch of a term. Recovery epochs count from 0."""
+    """Return the term's recovery epoch: the number of forced recoveries before it, in its upper bits."""
     return term >> RECOVERY_EPOCH_BITS
 
 
 def first_term_after(term: Term, replica_id: ReplicaId) -> Term:
-    """Return the term with which this replica would begin the next recovery epoch.
+    """Return the term with which this replica would begin a forced recovery after `term`.
 
-    The term encodes the replica's id. If an operator mistakenly forces two replicas into the same
-    recovery epoch independently, they share no term, so log matching still holds.
+    The new term encodes the replica's id. If an operator mistakenly forces two replicas to recover
+    independently, they therefore share no term, and Raft's log matching property still holds.
     """
     return Term((recovery_epoch_of(term) + 1) << RECOVERY_EPOCH_BITS | (replica_id & 0xFFFF) << 16)
 
 
 def newest_recovery_epoch(state: RaftReplicaState) -> int:
-    """Return the newest recovery epoch that the replica knows."""
+    """Return how many forced recoveries the replica knows of, from its term or from an announcement."""
     return max(recovery_epoch_of(state.term), recovery_epoch_of(state.announced_term))
 
 
 def is_left_behind(state: RaftReplicaState) -> bool:
-    """Return whether the replica knows a newer recovery epoch than that of its log.
-
-    The log then lacks the entry with which that recovery epoch began.
-    """
+    """Return whether the replica knows of a forced recovery that its own log does not include yet."""
     return recovery_epoch_of(state.terms.end.term) < newest_recovery_epoch(state)
 
 
 def is_ignored(state: RaftReplicaState, sender: ReplicaId, term: Term) -> bool:
-    """Return whether a forced recovery removed the sender, so that it must be ignored."""
+    """Return whether to ignore a message of this term, because a forced recovery removed its sender."""
     return (
         recovery_epoch_of(term) < recovery_epoch_of(state.term)
         and state.memberships.current.find(sender) is None
@@ -77,7 +74,7 @@ def is_ignored(state: RaftReplicaState, sender: ReplicaId, term: Term) -> bool:
 
 
 def is_message_ignored(state: RaftReplicaState, message: Message) -> bool:
-    """Return whether `is_ignored` applies to the message's sender and term."""
+    """Return whether to ignore the message, because a forced recovery has removed its sender."""
     return message.term < state.term and is_ignored(state, message.sender, message.term)
 
 

@@ -168,7 +168,7 @@ class RaftReplica(ReadableReplica):
     def _become_follower(
         self, term: Term, leader: ReplicaId | None, vote: ReplicaId | None = None
     ) -> None:
-        """Become a follower in the current or a later term. `vote` is cast only in a later term."""
+        """Become a follower of `leader` in `term`. If the term is new, store it together with `vote`."""
         state = self._state
         self._campaign = None
         leadership = self._leadership
@@ -180,7 +180,7 @@ class RaftReplica(ReadableReplica):
             leadership.refuse_reads()
 
     def _accept_leader(self, term: Term, leader: ReplicaId) -> bool:
-        """Follow the leader of `term` after contact from it. Return False if that term is stale."""
+        """Become the follower of a leader that has made contact. Return False if its term is outdated."""
         state = self._state
         if term < state.term:
             return False

@@ -136,11 +136,11 @@ class RaftReplicaState:
 
     @property
     def hard_state_write(self) -> WriteSequence:
-        """The write that makes the term and the vote durable, or 0 if they already are."""
+        """The sequence number of the write that stores the term and the vote, or 0 once it is durable."""
         return self.writes.if_not_durable(self._hard_state_write)
 
     def change_role(self, role: Role, leader: ReplicaId | None) -> None:
-        """Change the role or the known leader in the current term, which may just have been set."""
+        """Set the replica's role and known leader, and emit RoleChanged if they or the term changed."""
         invariant(
             role in TRANSITIONS[self.role],
             "an illegal change of role",
@@ -157,7 +157,7 @@ class RaftReplicaState:
             self.effects.append(changed)
 
     def send(self, message: Message, after: WriteSequence = NO_WRITE) -> None:
-        """Send a message once a write is durable."""
+        """Emit an effect that sends a message once the write with the number `after` is durable."""
         self.effects.append(Send(message, after))
 
     # The log ----------------------------------------------------------------------------------
@@ -175,7 +175,7 @@ class RaftReplicaState:
         return base
 
     def apply_membership(self, offset: Position, membership: Membership) -> None:
-        """Put into effect the configuration of the entry that was just appended at `offset`."""
+        """Switch to the configuration in the membership entry that was just appended at `offset`."""
         self.memberships.append(offset, membership)
         self.effects.append(MembershipChanged(membership, committed=False))
 
@@ -184,7 +184,7 @@ class RaftReplicaState:
         self._log_starts.append((offset, start))
 
     def truncate(self, cut: Position) -> None:
-        """Remove [cut, ...), and revert the configurations in that range."""
+        """Remove the entries from `cut` on, and undo any membership changes among them."""
         invariant(
             cut >= self.commit_end,
             "committed entries would be overwritten",
@@ -203,7 +203,7 @@ class RaftReplicaState:
             )
 
     def advance_commit(self, end: Position) -> bool:
-        """Advance the commit position to `end`. Return whether that committed a configuration."""
+        """Advance the commit position to `end`. Return whether a membership change thereby committed."""
         invariant(
             self.commit_end < end <= self.terms.end.end,
             "the commit goes back, or beyond the log",
@@ -226,7 +226,7 @@ class RaftReplicaState:
             self.effects.append(LogStartCommitted(start))
 
     def release_log_below(self, start: Position) -> None:
-        """Move the log's start forward to a committed position. An earlier position is ignored."""
+        """Trim the log below the committed position `start`, unless it already starts there or later."""
         if start > self.terms.start.end:
             invariant(
                 start <= self.commit_end,

@@ -39,7 +39,7 @@ class ReplicationFlow:
         return self._by_id.get(replica_id)
 
     def set_members(self, membership: Membership, next_position: LogPosition) -> None:
-        """Keep the progress of the remaining members, and probe new ones from `next_position`."""
+        """Track exactly the peers in `membership`. Sending to a new peer begins at `next_position`."""
         own = self._state.replica_id
         kept = self._by_id
         self._by_id = {}
@@ -57,10 +57,10 @@ class ReplicationFlow:
             self._send_if_ready(peer)
 
     def send_proposal(self, base: Position, event: Propose) -> tuple[ReplicaId, ...]:
-        """Count a new proposal as sent to the ready peers that lack nothing else, and return them.
+        """Return the peers that can be sent a new proposal at once, and record it as sent to them.
 
-        This is the steady state. For those peers, it has the same result as a SendEntries that the
-        driver carries out at once.
+        Those are the ready peers that have been sent all earlier entries, which is the usual case. This
+        shortcut has the same result as a SendEntries effect that the driver carries out immediately.
         """
         state = self._state
         if event.size_bytes > state.limits.append_bytes_max:
@@ -169,7 +169,7 @@ class ReplicationFlow:
         return advanced
 
     def on_append_rejected(self, peer: PeerProgress, answer: AppendEntriesResponse) -> None:
-        """Handle a rejected append: probe at an earlier position, or start a snapshot install."""
+        """Handle a rejected AppendEntries: retry from an earlier position, or start an install."""
         if answer.needs_install:
             self._install_for_damaged_peer(peer)
             return
@@ -190,9 +190,10 @@ class ReplicationFlow:
         self._send_if_ready(peer)
 
     def on_messages_lost(self, peer: PeerProgress, *, driver_forgot: bool) -> None:
-        """Probe the peer from its match position, because messages or responses may have been lost.
+        """Resume sending from the peer's last acknowledged position, as messages may have been lost.
 
-        `driver_forgot` means that the driver has also dropped the outstanding SendEntries.
+        `driver_forgot` means that the driver has also dropped the SendEntries effect that it had yet to
+        carry out.
         """
         if driver_forgot:
             peer.pending_send = None
@@ -210,7 +211,7 @@ class ReplicationFlow:
         self._send_if_ready(peer)
 
     def _log_position_at(self, end: Position) -> LogPosition | None:
-        """Return the position that ends at `end`, or None if it is below the log's start."""
+        """Return `end` with the term of the entry that ends there, or None below the log's start."""
         term = self._state.terms.term_at(end)
         return None if term is None else LogPosition(term, end)
 
@@ -221,10 +222,11 @@ class ReplicationFlow:
         self._state.effects.append(BeginInstall(peer.replica_id))
 
     def _install_for_damaged_peer(self, peer: PeerProgress) -> None:
-        """Schedule an install for a peer that lost entries which it had acknowledged.
+        """Schedule a snapshot install for a peer that has lost entries which it had acknowledged.
 
-        The copy must contain all of those entries. Those from earlier terms are committed once an
-        entry of this term is. Those from this term lie below the peer's match position.
+        An install copies only committed entries, so it waits until all the lost entries are committed.
+        That is certain once an entry of this term is committed, and the commit position has reached the
+        peer's old match position.
         """
         if peer.state is INSTALL:
             return
@@ -234,11 +236,11 @@ class ReplicationFlow:
         self.begin_waiting_installs()
 
     def _install_on_request(self, peer: PeerProgress) -> None:
-        """Start the install that a working peer requested, if all it acknowledged is committed.
+        """Start the snapshot install that a follower asked for, if all it acknowledged is committed.
 
-        The copy must contain every entry that the peer acknowledged. If the commit position is not
-        there yet, the peer keeps replicating and asks again later, because the commit position might
-        never get there without this peer.
+        The install must contain every entry that the follower acknowledged. If some are not committed
+        yet, the follower keeps replicating and asks again later, because they might never commit
+        without it.
         """
         if (
             peer.state is not INSTALL
@@ -279,7 +281,7 @@ class ReplicationFlow:
     # Sending the commit position ----------------------------------------------------------------
 
     def request_commit_flush(self) -> None:
-        """Request a CommitFlush if no pending message would give some peer the commit position."""
+        """Ask the driver for a CommitFlush event if a peer would otherwise miss the last commit."""
         if self._flush_requested:
             return
         commit_end = self._state.commit_end
@@ -292,8 +294,8 @@ class ReplicationFlow:
     def flush_commit(self, *, stepping_down: bool = False) -> None:
         """Send the commit position to the peers that have not been sent it.
 
-        If the leader is `stepping_down`, the driver will not carry out the outstanding SendEntries,
-        so those peers get the commit position here too.
+        Peers with a pending SendEntries are skipped, because that message will carry the position. They
+        are not skipped if the leader is `stepping_down`, because the driver then drops pending sends.
         """
         self._flush_requested = False
         commit_end = self._state.commit_end

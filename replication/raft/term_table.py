@@ -23,11 +23,11 @@ from replication.types import LogPosition, Position, Term
 
 
 class TermTable:
-    """The terms of the positions in [start.end, end.end), stored as runs.
+    """Maps each position of a Raft log to its term, by storing the first position of each term.
 
-    Invariant: `_terms` and `_first_positions` are strictly ascending and have the same length. `_firsts[0]`
-    is `start.end`. Both lists are empty exactly when the log is. `end.term` is the last run's term,
-    or `start.term` for an empty log.
+    Invariant: `_terms` and `_first_positions` are strictly ascending and have the same length.
+    `_first_positions[0]` is `start.end`. Both lists are empty exactly when the log is. `end.term` is
+    the last of `_terms`, or `start.term` for an empty log.
     """
 
     __slots__ = ("_first_positions", "_terms", "end", "start")
@@ -35,7 +35,7 @@ class TermTable:
     def __init__(
         self, start: LogPosition, end: LogPosition, runs: Iterable[tuple[Term, Position]]
     ) -> None:
-        """Build the table from ascending (term, first position) pairs, clipped at `start`."""
+        """Build the table from ascending (term, first position) pairs, from `start` on."""
         self.start = start
         self.end = end
         self._terms: list[Term] = []
@@ -80,7 +80,7 @@ class TermTable:
 
     @property
     def runs(self) -> tuple[tuple[Term, Position], ...]:
-        """(term, first position) of each run, ascending; the first begins at `start.end`."""
+        """A (term, first position) pair for each term, ascending. The first begins at the log's start."""
         return tuple(zip(self._terms, self._first_positions, strict=True))
 
     def append(self, term: Term, end: Position) -> None:
@@ -93,7 +93,7 @@ class TermTable:
         self.end = LogPosition(term, end)
 
     def truncate(self, cut: Position) -> None:
-        """Forget [cut, ...)."""
+        """Forget the terms of all positions from `cut` on."""
         invariant(
             self.start.end <= cut <= self.end.end,
             "a cut lies outside the log",
@@ -128,14 +128,18 @@ class TermTable:
         return self._terms[bisect_left(self._first_positions, end) - 1]
 
     def has_position(self, position: LogPosition) -> bool:
-        """Return whether the log has `position.term` just below `position.end`, or starts there."""
+        """Return whether this log has an entry of the given term that ends at the given position.
+
+        This is Raft's consistency check. The log's own start counts as such a position.
+        """
         return self.term_at(position.end) == position.term
 
     def latest_at_or_below(self, position: LogPosition) -> LogPosition | None:
-        """Return the hint that a follower sends when `position` is not in its log.
+        """Return the last position at which this log may still match a log that contains `position`.
 
-        The hint is the greatest position at or below `position.end` whose term is at or below
-        `position.term`. Return None if it would lie below the log's start.
+        A follower sends the result as a hint when it rejects an append. It is the highest position at
+        or below `position.end` whose term is at or below `position.term`. Return None if that would lie
+        below the log's start.
         """
         start = self.start
         if position.end < start.end or position.term < start.term:
@@ -149,15 +153,13 @@ class TermTable:
         return LogPosition(self._terms[index - 1], min(position.end, self._run_end(index - 1)))
 
     def next_probe_position(self, hint: LogPosition) -> LogPosition | None:
-        """Return the position that a leader probes next after a follower's hint.
+        """Return the position from which the leader retries after a follower rejected an append.
 
-        If this log has a run of the hint's term, the two logs share that run up to the shorter of
-        its two ends, which is the result. Otherwise all of the follower's entries of that term
-        conflict. The result is then the end of this log's last run of a lower term, and the
-        response to that probe identifies the common point. In both cases the result is an entry
-        boundary.
-
-        Return None if the logs diverge below this log's start.
+        `hint` is the follower's `latest_at_or_below`. If this log has entries of the hint's term, the
+        two logs match until that term ends in either of them, and that position is the result.
+        Otherwise all the follower's entries of that term conflict, and the result is the end of this
+        log's last lower term. The follower's next response then shows where the logs match. The result
+        is always an entry boundary. Return None if the logs diverge below this log's start.
         """
         start = self.start
         if hint.end < start.end or hint.term < start.term:

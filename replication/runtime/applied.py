@@ -45,7 +45,10 @@ REPAIR_PAUSE_MS: Final = 100.0
 
 
 class AppliedListener(Protocol[StateSeen, RecordSeen]):
-    """Receives applied records synchronously and in order. Its methods must not block or raise."""
+    """A listener for the committed records that a state machine has applied.
+
+    Its methods are called synchronously and in log order, and must not block or raise.
+    """
 
     def on_records_applied(
         self, records: Sequence[tuple[Position, RecordSeen]], state: StateSeen, end: Position
@@ -121,7 +124,10 @@ class AppliedState(Generic[State, Record]):
         self._wake.notify()
 
     def on_log_replaced(self) -> None:
-        """Restart from the snapshot of a newly installed log, unless the state still matches it."""
+        """Handle a snapshot install, by restoring the state from the new log's snapshot.
+
+        The present state is kept instead if the new log contains the entries that produced it.
+        """
         self._is_log_replaced = True
         self._log_replacements += 1
         self.wake()
@@ -159,11 +165,11 @@ class AppliedState(Generic[State, Record]):
         return self.failure
 
     def _matches_new_log(self) -> bool:
-        """Return whether a newly installed log contains the entries that produced the current
-        state.
+        """Return whether a newly installed log contains the entries that produced the current state.
 
-        By log matching, it does if it has the same term at the applied position. The state is then
-        kept, because restoring the copy's snapshot would show readers an older state.
+        By Raft's log matching property, that is so if the new log has the same term at the last applied
+        position. The state is then kept, because restoring the new log's snapshot would show readers an
+        older state.
         """
         return self._is_log_replaced and self._group.log.term_at(self.end) == self._end_term
 
@@ -248,7 +254,10 @@ class AppliedState(Generic[State, Record]):
             await self._save_snapshot()
 
     async def _save_snapshot(self) -> None:
-        """Save a snapshot and release the log below it. No records are applied meanwhile."""
+        """Save a snapshot of the state, so that the log before it can be deleted.
+
+        No records are applied meanwhile.
+        """
         self._bytes_since_snapshot = self._records_since_snapshot = 0
         is_wanted = self._is_snapshot_requested
         self._is_snapshot_requested = False

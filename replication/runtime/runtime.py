@@ -66,7 +66,7 @@ class _PendingCommand(Generic[Command]):
 
 @dataclass(slots=True)
 class _CommandOutcome(Generic[Command]):
-    """The response to a command or its refusal, which is delivered once it is certain."""
+    """A command's response or error, which the caller gets once the state behind it is committed."""
 
     pending: _PendingCommand[Command]
     response: object
@@ -83,7 +83,7 @@ class _CommandOutcome(Generic[Command]):
 
 @dataclass(slots=True)
 class _CommandBatch(Generic[Command]):
-    """An appended entry and the outcomes of the commands that wait for it."""
+    """The commands whose records went into one log entry, with their responses, awaiting its commit."""
 
     proposal: Proposal
     outcomes: list[_CommandOutcome[Command]]
@@ -92,7 +92,7 @@ class _CommandBatch(Generic[Command]):
 
 @dataclass(slots=True)
 class _SpeculativeState(Generic[State]):
-    """The state that results once everything that this leader has appended is committed."""
+    """The leader's state with its uncommitted records applied, against which new commands are decided."""
 
     term: Term
     state: State
@@ -153,7 +153,7 @@ class StateMachineRuntime(Generic[State, Command, Record]):
 
     @property
     def applied(self) -> Position:
-        """Everything below this position is in `state`."""
+        """The log position below which all records are applied to `state`."""
         return self._applied.end
 
     @property
@@ -187,11 +187,11 @@ class StateMachineRuntime(Generic[State, Command, Record]):
         self._wake_apply_waiters()
 
     async def execute(self, command: Command, timeout_ms: float) -> object:
-        """Execute a command on the leader, and return the machine's response once it is certain.
+        """Execute a command on the leader, and return its response once its records are applied.
 
-        Raises the machine's own error if it refuses the command. NotLeader, Overloaded, DiskFull
-        and StateMachineFailed mean that the command had no effect. After LeadershipLost,
-        CommitTimedOut or StorageFailed, its outcome is unknown.
+        Raises the state machine's own error if the machine refuses the command. NotLeader, Overloaded,
+        DiskFull and StateMachineFailed mean that the command had no effect. After LeadershipLost,
+        CommitTimedOut or StorageFailed, the command's outcome is unknown.
         """
         self._check_running()
         if self._group.role is not Role.LEADER:
@@ -295,7 +295,7 @@ class StateMachineRuntime(Generic[State, Command, Record]):
             asyncio.get_running_loop().call_soon(self._drain_queue)
 
     def _drain_queue(self) -> None:
-        """Decide the queued commands, as far as the limits allow."""
+        """Run the next batch of queued commands, unless too many batches already await their commit."""
         self._drain_scheduled = False
         if not self._command_queue:
             return
@@ -313,7 +313,10 @@ class StateMachineRuntime(Generic[State, Command, Record]):
             self._schedule_drain()
 
     def _speculative_state(self) -> _SpeculativeState[State] | None:
-        """Return this term's speculative state, or None until the earlier entries are replayed."""
+        """Return the state that includes this leader's uncommitted records.
+
+        Return None until a new leader has replayed all entries of earlier terms.
+        """
         term = self._group.term
         if self._speculation is not None and self._speculation.term == term:
             return self._speculation
@@ -329,7 +332,7 @@ class StateMachineRuntime(Generic[State, Command, Record]):
         return self._speculation
 
     def _decide_batch(self, speculation: _SpeculativeState[State]) -> None:
-        """Decide the first queued commands, and append their records as one log entry."""
+        """Pass the oldest queued commands to `decide`, and append their records as one log entry."""
         base = self._group.log.end.end
         state = speculation.state
         values = list[bytes]()
@@ -386,7 +389,7 @@ class StateMachineRuntime(Generic[State, Command, Record]):
         proposal.committed.add_done_callback(lambda done: self._on_proposal_ended(batch, done))
 
     def _on_proposal_ended(self, batch: _CommandBatch[Command], done: Future[None]) -> None:
-        """Handle the commit of an entry, or the end of the wait for it with an unknown outcome."""
+        """Handle the commit of a batch's log entry, or fail its commands if the outcome is unknown."""
         if batch not in self._parked_batches:
             return
         error = LeadershipLost(self._group.creation.group_id, batch.proposal.term)
@@ -403,7 +406,10 @@ class StateMachineRuntime(Generic[State, Command, Record]):
         self._schedule_drain()
 
     def _fail_batch(self, batch: _CommandBatch[Command], error: Exception) -> None:
-        """Fail a batch. Commands without records get NotLeader, as they certainly had no effect."""
+        """Fail the commands of a batch with `error`.
+
+        Commands that appended no records get NotLeader instead, because they certainly had no effect.
+        """
         for outcome in batch.outcomes:
             failure = error if outcome.pending.appended else self._not_leader_error()
             _CommandOutcome(outcome.pending, None, failure).reply()
@@ -422,7 +428,11 @@ class StateMachineRuntime(Generic[State, Command, Record]):
     def _start_confirmation(
         self, speculation: _SpeculativeState[State], outcomes: list[_CommandOutcome[Command]]
     ) -> None:
-        """Reply to commands that appended nothing, once the state that they saw is confirmed."""
+        """Start a task that replies to commands which appended no records.
+
+        The task first confirms that this node still leads, and that the state which the commands saw is
+        committed.
+        """
         task = start_background(
             self._reply_after_read_barrier(speculation.term, speculation.end, outcomes),
             "confirmation of commands",

@@ -39,10 +39,10 @@ def build_hello(
     called_member: NodeId | None = None,
     heard: PeerJournalPosition = NO_JOURNAL_POSITION,
 ) -> pb.Hello:
-    """Build this node's Hello.
+    """Build the Hello message with which this node identifies itself at the start of a peer stream.
 
-    `called_member` is the called node, if it is a member of this node's groups. `heard` is the last
-    known journal position of the other side.
+    `called_member` is the peer's node id, if the peer is a member of one of this node's Raft groups.
+    `heard` is how far the peer last reported its own journal to be durable.
     """
     cluster_high, cluster_low = split_128_bits(identity.cluster_id)
     directory_high, directory_low = split_128_bits(identity.directory_id)
@@ -61,14 +61,15 @@ def build_hello(
 
 
 def journal_position_in(hello: pb.Hello) -> PeerJournalPosition:
-    """Return the sender's last known position of the receiver's journal."""
+    """Return how far this node's journal was durable, according to the peer that sent this Hello."""
     return PeerJournalPosition(hello.heard_boot_id, hello.heard_lsn)
 
 
 def membership_claim_in(hello: pb.Hello, identity: NodeIdentity) -> MembershipClaim | None:
-    """Return the claim if a peer of another cluster considers this node its member, else None.
+    """Return a `MembershipClaim` if the Hello shows that another cluster counts this node as a member.
 
-    If this node has not joined a cluster yet, every peer's cluster counts as another cluster.
+    Otherwise return None. If this node has not joined a cluster yet, every peer's cluster counts as
+    another cluster.
     """
     cluster_id = join_128_bits(hello.cluster_id_high, hello.cluster_id_low)
     if hello.called_member_id != identity.node_id or cluster_id in {0, identity.cluster_id}:

@@ -70,7 +70,7 @@ class _InboundSession:
 
 
 class _AppendReader:
-    """Passes the messages of one append stream to the handler, in order."""
+    """Reads the AppendEntries from one leader's stream, and passes them to the `PeerHandler` in order."""
 
     def __init__(self, node_id: NodeId, handler: PeerHandler, session: _InboundSession) -> None:
         self._node_id = node_id
@@ -79,7 +79,10 @@ class _AppendReader:
         self._appends_left = _APPENDS_PER_TURN
 
     async def read(self, stream: ServerStream) -> None:
-        """Read until the stream or the session ends. Raises CallFailed, ProtocolError, LogCorrupt."""
+        """Handle incoming AppendEntries until the peer ends the stream or this node closes it.
+
+        Raises CallFailed, ProtocolError or LogCorrupt.
+        """
         ended = self._session.ended
         while (
             rest := await receive_each(stream, self._handle_message)
@@ -98,14 +101,21 @@ class _AppendReader:
             await self._handler.wait_for_append_room()
 
     def _handle_message(self, data: bytes) -> Sequence[pb.AppendEntries] | None:
-        """Handle one message. Return its unhandled appends if `read` must wait, and otherwise None."""
+        """Pass the AppendEntries in one serialized request to the handler.
+
+        Return None if reading can go on at once. Otherwise return the AppendEntries that are not
+        handled yet.
+        """
         if self._session.ended.done():
             return ()
         rest = self._offer_appends(wire.parse(pb.AppendRequest(), data).appends)
         return rest if rest or not self._handler.has_append_room() else None
 
     def _offer_appends(self, appends: Sequence[pb.AppendEntries]) -> Sequence[pb.AppendEntries]:
-        """Offer appends until one is refused or it is time to yield, and return the others."""
+        """Pass AppendEntries to the handler in order, and return those that are left.
+
+        This stops early if the handler cannot accept one yet, or if the event loop must run other work.
+        """
         for number, append in enumerate(appends):
             if not self._appends_left or not self._handler.handle_append(
                 self._node_id, *wire.read_append(append)
@@ -116,9 +126,11 @@ class _AppendReader:
 
 
 class InboundStreams:
-    """Serves PeerService. Before `open` and after `close`, it reads each Hello and then refuses.
+    """Serves the streams that other nodes open to this node (the gRPC service PeerService).
 
-    Invariant: each peer has at most one current control session and one current append session.
+    Before `open` and after `close`, each new stream is refused once its Hello message has been read.
+
+    Invariant: each peer has at most one current control stream and one current append stream.
     """
 
     def __init__(
@@ -293,7 +305,7 @@ class InboundStreams:
         session: _InboundSession,
         receive: Callable[[], Awaitable[object]],
     ) -> None:
-        """Read and respond until the peer ends the stream, it fails, or it is replaced."""
+        """Receive requests and send responses on one stream, until it ends, fails or is superseded."""
 
         async def read() -> None:
             try:
@@ -326,7 +338,7 @@ def _data_loss_error(error: Exception) -> CallFailed:
 
 
 class _BulkServer:
-    """The BulkReceiver of one incoming snapshot install."""
+    """Receives the chunks of one snapshot install from a gRPC stream, and sends progress back."""
 
     def __init__(self, stream: ServerStream) -> None:
         self._stream = stream

@@ -44,9 +44,9 @@ _Response = pb.ControlResponse | pb.AppendResponse | pb.BulkResponse
 
 
 class PeerLink:
-    """Maintains the outgoing streams to one peer, and their outboxes.
+    """Keeps this node's control and append streams to one peer open, each with its send queue.
 
-    Invariant: an outbox is empty while its stream is down.
+    Invariant: a send queue is empty while its stream is down.
     """
 
     def __init__(
@@ -84,7 +84,7 @@ class PeerLink:
         self._reconnect_requested = asyncio.Event()
 
     def start(self) -> None:
-        """Connect, and stay connected."""
+        """Open the streams to the peer in the background, and reopen them whenever they break."""
         for work, name in ((self._run_control(), "control"), (self._run_appends(), "append")):
             task = self._tasks.start(work, f"{name} stream to node {self.node_id}")
             if task is not None:
@@ -102,7 +102,7 @@ class PeerLink:
         self._stream_tasks.clear()
 
     def reconnect_now(self) -> None:
-        """Reconnect now instead of after the backoff, because the peer has just called."""
+        """Skip the backoff before the next connection attempt, because the peer has just called."""
         self._reconnect_requested.set()
         self._reconnect_requested.clear()
 
@@ -126,9 +126,10 @@ class PeerLink:
     # -- the life of a stream ----------------------------------------------------------------
 
     def _prepare_call(self) -> tuple[NetworkChannel, pb.Hello] | None:
-        """Return a channel to the peer and the Hello to send, or None if its address is unknown.
+        """Return a channel to the peer and the Hello to send, or None if the peer's address is unknown.
 
-        The Hello claims the peer as a member only at an address that the peer itself registered.
+        The Hello calls the peer a member of this cluster only if the peer itself registered the
+        address.
         """
         fallback = (
             self._addresses.fallback_address_of(self.node_id) if self._prefers_fallback else None
@@ -154,7 +155,7 @@ class PeerLink:
     async def _stay_connected(
         self, session: Callable[[NetworkChannel, pb.Hello], Awaitable[bool]]
     ) -> None:
-        """Run sessions one after the other, pausing between them."""
+        """Run one stream through the callback `session`, and reconnect with backoff whenever it ends."""
         pause_ms = self._settings.backoff_min_ms
         while not self._stopping:
             reached = self._prepare_call()
@@ -235,7 +236,10 @@ class PeerLink:
         request: pb.ControlRequest | pb.AppendRequest | pb.BulkRequest,
         response: _Response,
     ) -> None:
-        """Exchange Hellos. Raises CallFailed or TimeoutError."""
+        """Send this node's Hello on a new stream, and check the peer's Hello in the response.
+
+        Raises CallFailed or TimeoutError.
+        """
         async with asyncio.timeout(self._settings.connect_timeout_ms / 1_000):
             try:
                 await stream.send(request.SerializeToString())
@@ -292,7 +296,7 @@ class PeerLink:
 
 
 class _BulkClient:
-    """The BulkSender of one outgoing snapshot install."""
+    """Sends the chunks of one snapshot install on a gRPC stream, and receives the follower's progress."""
 
     def __init__(self, stream: ClientStream, channel: NetworkChannel, tasks: TaskOwner) -> None:
         self._stream = stream

@@ -24,10 +24,10 @@ from replication.types import (
 
 @value_object
 class LedGroup:
-    """A group that the sender of a heartbeat leads.
+    """A Raft group that the sender of a heartbeat leads, with the term and the leader's replica id.
 
-    In a refusal, `leader` is 0 and `term` is the refusing replica's own term, or 0 if there is no
-    such replica.
+    A heartbeat response uses the same type to reject such a claim. There, `leader` is 0, and `term` is
+    the responding replica's own term, or 0 if the node has no replica of the group.
     """
 
     group_id: GroupId
@@ -37,7 +37,10 @@ class LedGroup:
 
 @value_object
 class ReportCursor:
-    """How much a node knows of the reports of the controller process `boot_id`."""
+    """Tells a controller which live nodes and leaders a node already knows from its earlier reports.
+
+    The cursor is valid only for the controller process with the id `boot_id`.
+    """
 
     boot_id: int
     live_hash: int
@@ -48,7 +51,10 @@ class ReportCursor:
 
 @value_object
 class ClusterReport:
-    """A controller's description of the cluster. See `replication.multiraft.reports`."""
+    """A controller's news on live nodes, new leaders and the time, sent in a heartbeat response.
+
+    See `replication.multiraft.reports`.
+    """
 
     cursor: ReportCursor
     live_node_ids: tuple[NodeId, ...]
@@ -61,9 +67,9 @@ class ClusterReport:
 
 @dataclass(frozen=True, slots=True)
 class Heartbeat:
-    """One heartbeat for all groups that the sender leads and that have a replica on the receiver.
+    """One heartbeat for all Raft groups that the sender leads and that have a replica on the receiver.
 
-    `groups` is the whole set, or None if only its version, its hash and `changes` are sent.
+    `groups` lists them all. It is None if only the list's version, hash and recent `changes` are sent.
     """
 
     boot_id: int
@@ -85,8 +91,8 @@ class Heartbeat:
 class HeartbeatAnswer:
     """The response to a heartbeat.
 
-    An `agreed_set_version` of 0 asks for the whole set. `refused` lists the groups of the set that
-    the responding node does not follow in the given term.
+    An `agreed_set_version` of 0 asks for the whole list of the groups that the heartbeat's sender
+    leads. `refused` lists the groups in which the responding node does not accept that leader and term.
     """
 
     boot_id: int
@@ -190,21 +196,25 @@ class PeerHandler(Protocol):
     """Receives everything that arrives from peers. Its synchronous methods must not block."""
 
     def directories_of(self, node_id: NodeId) -> tuple[DirectoryId, ...]:
-        """Return the data directories that Raft configurations name for the node, if any."""
+        """Return the ids of the data directories in which Raft memberships place the node's replicas."""
         ...
 
     def boot_id_of(self, node_id: NodeId) -> int:
-        """Return the boot id of the process that now uses the node's id, or 0 if none does."""
+        """Return the boot id of the process that is now running as that node, or 0 if none is."""
         ...
 
     def journal_position_of(self, node_id: NodeId) -> PeerJournalPosition:
-        """Return the journal position that the node last reported. Each Hello repeats it."""
+        """Return how far the node last reported its journal to be durable.
+
+        This node sends the position back in every handshake, so that the peer notices if it has lost
+        data.
+        """
         ...
 
     def check_own_journal(self, known_position: PeerJournalPosition) -> str | None:
-        """Check a peer's record of this node's journal position.
+        """Check that this node's journal still reaches the position that a peer remembers for it.
 
-        Return why this node must not continue, or None if it may.
+        Return why this node must stop, or None if it may continue.
         """
         ...
 
@@ -267,9 +277,9 @@ class PeerHandler(Protocol):
         ...
 
     def on_membership_claimed(self, claim: MembershipClaim) -> None:
-        """Handle a claim by a peer of another cluster that this node is its member.
+        """Handle a peer from another cluster that counts this node as a member of that cluster.
 
-        That peer is also refused.
+        The peer's stream is refused.
         """
         ...
 

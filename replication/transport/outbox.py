@@ -39,7 +39,10 @@ class PeerOutbox(StreamOutbox):
 
 
 class ControlOutbox(PeerOutbox):
-    """Queues requests for the control stream. A newer heartbeat replaces a queued one."""
+    """Queues the heartbeats, vote requests and other small messages for one peer.
+
+    A newer heartbeat replaces a queued one.
+    """
 
     def __init__(self, messages_max: int) -> None:
         super().__init__()
@@ -145,7 +148,11 @@ class AppendOutbox(PeerOutbox):
     def put(
         self, group_id: GroupId, message: AppendEntries, frames: bytes, *, at_once: bool = False
     ) -> None:
-        """Queue a message. With `at_once`, the first of an iteration does not wait for others."""
+        """Queue an AppendEntries with its entries.
+
+        With `at_once` it is sent immediately, unless a send was already scheduled in this event loop
+        iteration.
+        """
         self._appends.append((group_id, message, frames))
         self.queued_bytes += len(frames)
         self._schedule_send(at_once=at_once)

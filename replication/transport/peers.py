@@ -92,7 +92,7 @@ class PeerConnections:
         self.refresh_links()
 
     def refresh_links(self) -> None:
-        """Connect to new neighbours, and disconnect from former ones."""
+        """Connect to the nodes that `neighbours` now returns, and disconnect from all other nodes."""
         if not self._running:
             return
         neighbours = dict.fromkeys(self._neighbours())
@@ -123,7 +123,7 @@ class PeerConnections:
         await self._tasks.stop()
 
     def queues(self) -> dict[NodeId, PeerLinkStatus]:
-        """Return, per peer, whether its control stream is up and its queued entry bytes."""
+        """Return, for each peer, whether it is connected and how many bytes of entries wait for it."""
         return {
             node_id: PeerLinkStatus(link.control_up, link.appends.queued_bytes)
             for node_id, link in self._links.items()
@@ -139,7 +139,7 @@ class PeerConnections:
     # -- sending -----------------------------------------------------------------------------
 
     def send(self, node_id: NodeId, group_id: GroupId, message: Message) -> None:
-        """Send a Raft message. An AppendEntries must have no entries (see `send_entries`)."""
+        """Send a Raft message. Use `send_entries` instead for an AppendEntries that carries entries."""
         match message:
             case VoteRequest() | TimeoutNow() | LeadershipProbe():
                 link = self._links.get(node_id)
@@ -170,9 +170,10 @@ class PeerConnections:
         *,
         at_once: bool = False,
     ) -> None:
-        """Send an AppendEntries with its frames, or drop it if the append stream is down.
+        """Send an AppendEntries with its entries, or drop it if the append stream to the node is down.
 
-        With `at_once`, it leaves before this call returns, unless other messages are on their way.
+        With `at_once`, the message leaves before this call returns, unless other messages are being
+        sent.
         """
         link = self._links.get(node_id)
         if link is not None and link.appends_up:
@@ -194,12 +195,19 @@ class PeerConnections:
         return link is not None and link.appends_up
 
     def has_room(self, node_id: NodeId) -> bool:
-        """Return whether the peer's append queue is below its limit, or its stream is down."""
+        """Return False if a sender must wait because the queue of entries for the peer is full.
+
+        The result is True while the stream is down, because messages are then dropped instead of
+        queued.
+        """
         link = self._links.get(node_id)
         return link is None or not link.appends_up or not link.appends.is_full
 
     def call_when_room(self, node_id: NodeId, resume: Callable[[], None]) -> None:
-        """Call `resume` once there is room. The callback is discarded if the stream breaks."""
+        """Call `resume` once, when the queue of entries for the peer is no longer full.
+
+        The callback is discarded if the stream breaks.
+        """
         self._links[node_id].appends.call_when_room(resume)
 
     def send_heartbeat(self, node_id: NodeId, heartbeat: Heartbeat) -> None:

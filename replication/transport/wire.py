@@ -51,7 +51,7 @@ def parse(message: T, data: bytes) -> T:
 
 
 def add_control(request: pb.ControlRequest, group_id: GroupId, message: ControlMessage) -> None:
-    """Put a message into a control request."""
+    """Add a VoteRequest, TimeoutNow or LeadershipProbe to a protobuf ControlRequest."""
     match message:
         case VoteRequest():
             mapping.vote_request_to_proto(message, request.vote_requests.add()).group_id = group_id
@@ -73,7 +73,7 @@ def read_control(request: pb.ControlRequest) -> list[tuple[GroupId, Message]]:
 
 
 def add_control_reply(reply: pb.ControlResponse, group_id: GroupId, message: ControlReply) -> None:
-    """Add a message to a control response."""
+    """Add a VoteResponse or a LeadershipEcho to a protobuf ControlResponse."""
     match message:
         case VoteResponse():
             mapping.vote_response_to_proto(message, reply.vote_responses.add()).group_id = group_id
@@ -117,14 +117,14 @@ def _varint(value: int) -> bytes:
 
 
 def read_append(wire: pb.AppendEntries) -> tuple[GroupId, AppendEntries, bytes]:
-    """Return the group id, the message without its entries, and the unvalidated frames."""
+    """Split a protobuf AppendEntries into its group id, its Raft fields and its unchecked entry bytes."""
     return GroupId(wire.group_id), mapping.append_entries_from_proto(wire), wire.entries
 
 
 def add_append_reply(
     reply: pb.AppendResponse, group_id: GroupId, message: AppendEntriesResponse
 ) -> None:
-    """Add a message to an append response."""
+    """Add one group's AppendEntriesResponse to the protobuf response of the append stream."""
     mapping.append_entries_response_to_proto(message, reply.responses.add()).group_id = group_id
 
 
@@ -134,7 +134,7 @@ def read_append_reply(wire: pb.AppendEntriesResponse) -> tuple[GroupId, AppendEn
 
 
 def encode_bulk_request(message: InstallBegin | InstallChunk) -> bytes:
-    """Serialize a message as a BulkRequest."""
+    """Serialize the first message or a chunk of a snapshot install, as a protobuf BulkRequest."""
     request = pb.BulkRequest()
     match message:
         case InstallBegin():

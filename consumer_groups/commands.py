@@ -70,7 +70,7 @@ class Join:
 
 
 @dataclass(frozen=True, slots=True)
-class Poll:
+class PollingHeartbeat:
     """Command for one heartbeat of a Kafka KIP-848 consumer, which polls for its assignment.
 
     The same heartbeat also joins the group, changes the subscription and acknowledges revocations.
@@ -167,7 +167,7 @@ class CommitOffsets:
 
 
 @dataclass(frozen=True, slots=True)
-class StoreOffsets:
+class NonMemberCommit:
     """A non-member commits offsets: an operator, or a consumer that assigns partitions manually.
 
     This is allowed only while the group has no members. It creates the group if necessary.
@@ -286,7 +286,7 @@ class ClassicCommit:
 class StageOffsets:
     """Command to commit offsets within a transaction.
 
-    They stay pending ("staged") until an `EndStaging` commits or discards them.
+    They stay pending ("staged") until an `ResolveStagedOffsets` commits or discards them.
     """
 
     caller: ClassicCaller
@@ -302,7 +302,7 @@ class StageOffsets:
 
 
 @dataclass(frozen=True, slots=True)
-class EndStaging:
+class ResolveStagedOffsets:
     """Command to commit or discard the pending offsets of a transaction that has ended."""
 
     group: GroupName
@@ -326,13 +326,13 @@ class BatchedCommits:
 
 Command = (
     Join
-    | Poll
+    | PollingHeartbeat
     | AcknowledgeRevocation
     | Leave
     | ExpireMember
     | TopicsChanged
     | CommitOffsets
-    | StoreOffsets
+    | NonMemberCommit
     | ResetOffsets
     | DeleteOffsets
     | ExpireOffsets
@@ -343,5 +343,5 @@ Command = (
     | ClassicCommit
     | BatchedCommits
     | StageOffsets
-    | EndStaging
+    | ResolveStagedOffsets
 )

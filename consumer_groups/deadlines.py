@@ -103,7 +103,7 @@ class _MemberTimers:
 
 
 @dataclass(slots=True)
-class _WatchedGroup:
+class _LastSeenGroupState:
     """A group's members, owners and topics as last seen, and since when each partition has no owner."""
 
     members: Mapping[MemberId, Member] = field(default_factory=dict)
@@ -126,22 +126,22 @@ class MemberDeadlines:
             no_progress_ms: How long a member may own partitions without processing a record before
                 it expires, or None for no limit.
         """
-        self._no_progress_ms = no_progress_ms
-        self._members: dict[MemberKey, _MemberTimers] = {}
-        self._groups: dict[GroupName, _WatchedGroup] = {}
-        self._heap: list[tuple[float, MemberKey]] = []
+        self._no_progress_timeout_ms = no_progress_ms
+        self._timers_by_member: dict[MemberKey, _MemberTimers] = {}
+        self._groups: dict[GroupName, _LastSeenGroupState] = {}
+        self._deadline_heap: list[tuple[float, MemberKey]] = []
         for name, group in sorted(state.groups.items()):
             self.update_group(name, group, now_ms)
 
     def record_contact(self, name: GroupName, member_id: MemberId, now_ms: float) -> None:
         """Renew a member's session. An unknown member is ignored."""
-        watched = self._members.get((name, member_id))
+        watched = self._timers_by_member.get((name, member_id))
         if watched is not None:
             watched.last_contact_ms = now_ms
 
     def record_progress(self, name: GroupName, member_id: MemberId, now_ms: float) -> None:
         """Record that the member processed records, or that it had none to process."""
-        watched = self._members.get((name, member_id))
+        watched = self._timers_by_member.get((name, member_id))
         if watched is not None:
             watched.last_progress_ms = now_ms
 
@@ -153,11 +153,11 @@ class MemberDeadlines:
         before = self._groups.get(name)
         if group is None:
             for member_id in before.members if before is not None else ():
-                self._members.pop((name, member_id), None)
+                self._timers_by_member.pop((name, member_id), None)
             self._groups.pop(name, None)
             return True
         if before is None:
-            before = self._groups[name] = _WatchedGroup()
+            before = self._groups[name] = _LastSeenGroupState()
         members_changed = group.members is not before.members
         if members_changed:
             self._update_members(name, group, before.members, now_ms)
@@ -173,13 +173,13 @@ class MemberDeadlines:
         A member that is still in its group after RETRY_MS is returned again.
         """
         found = []
-        while self._heap and self._heap[0][0] <= now_ms:
-            at_ms, key = heapq.heappop(self._heap)
-            watched = self._members.get(key)
+        while self._deadline_heap and self._deadline_heap[0][0] <= now_ms:
+            at_ms, key = heapq.heappop(self._deadline_heap)
+            watched = self._timers_by_member.get(key)
             if watched is None or watched.scheduled_ms != at_ms:
                 continue
             watched.scheduled_ms = float("inf")
-            due_ms, cause = watched.earliest_deadline(self._no_progress_ms)
+            due_ms, cause = watched.earliest_deadline(self._no_progress_timeout_ms)
             if due_ms <= now_ms:
                 epoch = watched.member.epoch
                 found.append(ExpireMember(key[0], key[1], epoch, cause, wall_ms))
@@ -192,13 +192,13 @@ class MemberDeadlines:
 
         That call may find nothing, because heartbeats extend the sessions.
         """
-        return self._heap[0][0] if self._heap else None
+        return self._deadline_heap[0][0] if self._deadline_heap else None
 
     def stalled_members(self, now_ms: float, bound_ms: float) -> list[StalledMember]:
         """Return the members that own partitions but have made no progress for at least `bound_ms`."""
         return [
             StalledMember(*key, now_ms - watched.last_progress_ms)
-            for key, watched in self._members.items()
+            for key, watched in self._timers_by_member.items()
             if watched.member.owned and now_ms - watched.last_progress_ms >= bound_ms
         ]
 
@@ -206,7 +206,7 @@ class MemberDeadlines:
         self, name: GroupName, member_id: MemberId, now_ms: float
     ) -> MemberInactivity | None:
         """Return the time since the member's last heartbeat and progress, or None if it is unknown."""
-        watched = self._members.get((name, member_id))
+        watched = self._timers_by_member.get((name, member_id))
         if watched is None:
             return None
         idle_ms = now_ms - watched.last_progress_ms if watched.member.owned else 0.0
@@ -232,15 +232,15 @@ class MemberDeadlines:
     ) -> None:
         for member_id in before:
             if member_id not in group.members:
-                self._members.pop((name, member_id), None)
+                self._timers_by_member.pop((name, member_id), None)
         for member_id, member in group.members.items():
             if before.get(member_id) is member:
                 continue
             key = (name, member_id)
-            watched = self._members.get(key)
+            watched = self._timers_by_member.get(key)
             if watched is None:
                 revoked_ms = dict.fromkeys(member.revoking, now_ms)
-                watched = self._members[key] = _MemberTimers(
+                watched = self._timers_by_member[key] = _MemberTimers(
                     member, now_ms, now_ms, revoked_ms, now_ms
                 )
             else:
@@ -256,11 +256,13 @@ class MemberDeadlines:
 
     def _schedule_deadline(self, key: MemberKey, watched: _MemberTimers) -> None:
         """Push the member's deadline onto the heap, unless it already has an earlier entry."""
-        due_ms, _ = watched.earliest_deadline(self._no_progress_ms)
+        due_ms, _ = watched.earliest_deadline(self._no_progress_timeout_ms)
         if due_ms >= watched.scheduled_ms:
             return
         watched.scheduled_ms = due_ms
-        heapq.heappush(self._heap, (due_ms, key))
-        if len(self._heap) > 2 * len(self._members) + HEAP_SLACK:
-            self._heap = [(each.scheduled_ms, k) for k, each in self._members.items()]
-            heapq.heapify(self._heap)
+        heapq.heappush(self._deadline_heap, (due_ms, key))
+        if len(self._deadline_heap) > 2 * len(self._timers_by_member) + HEAP_SLACK:
+            self._deadline_heap = [
+                (each.scheduled_ms, k) for k, each in self._timers_by_member.items()
+            ]
+            heapq.heapify(self._deadline_heap)

@@ -61,7 +61,7 @@ def available_to_user(limit: int, used: int, held: int) -> int:
     return max(0, limit - used, (limit + limit // 4 - used - held) // 2)
 
 
-def explain_share(user: str, held: int) -> str:
+def describe_user_share(user: str, held: int) -> str:
     """Return text to append to a "limit reached" error, which says how much the user holds.
 
     It is empty for a caller without a login.

@@ -20,7 +20,7 @@ from replication.types import (
     LogPosition,
     Membership,
     Replica,
-    shared_replica,
+    interned_replica,
     sorted_membership,
 )
 from streamlog.cluster.metadata import records as metadata
@@ -53,7 +53,7 @@ class Mapped:
 
 MAPPED: Final = {
     "replication/v1/membership.proto": (
-        Mapped(Replica, make=shared_replica),
+        Mapped(Replica, make=interned_replica),
         Mapped(Membership, make=sorted_membership),
         Mapped(GroupCreation),
     ),
@@ -160,7 +160,10 @@ ZEROS: Final = {"cluster_version": FIRST_VERSION, "supported_version": FIRST_VER
 BY_HAND: Final[Mapping[str, Mapping[Any, tuple[Callable[..., Any], Callable[..., Any]]]]] = {
     "consumer_groups/v1/coordinator.proto": {
         tuple[TopicPartition, ...]: (columns.partitions_to_proto, columns.partitions_from_proto),
-        Mapping[TopicPartition, Epoch]: (columns.granted_to_proto, columns.granted_from_proto),
+        Mapping[TopicPartition, Epoch]: (
+            columns.partition_grants_to_proto,
+            columns.partition_grants_from_proto,
+        ),
         tuple[OffsetToCommit, ...]: (columns.offsets_to_proto, columns.offsets_from_proto),
         Mapping[TopicId, Mapping[PartitionNumber, Commit]]: (
             columns.commits_to_proto,

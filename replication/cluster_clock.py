@@ -116,21 +116,21 @@ class ClusterClock:
         """The machine's own wall clock, which may be wrong."""
         self._on_compared = on_compared
         self._other_nodes: Sequence[NodeId] = ()
-        self._readings: dict[NodeId, _ClockReading] = {}
+        self._peer_clock_readings: dict[NodeId, _ClockReading] = {}
         self._controller_readings: dict[NodeId, _ClockReading] = {}
         """The readings of the cluster time that controllers have confirmed."""
         self._has_majority = False
-        self._origin_ms = self.own_wall_ms() - self.elapsed_ms()
+        self._time_at_elapsed_zero_ms = self.own_wall_ms() - self.elapsed_ms()
         """The value of the cluster time when this machine's elapsed time was 0."""
         self._was_confirmed = False
-        self._last_wrong_at_ms = self._last_step_at_ms = _NEVER
+        self._last_wrong_at_ms = self._last_time_jump_at_ms = _NEVER
 
     # -- the time ------------------------------------------------------------------------------
 
     def wall_ms(self) -> int:
         """Return the time to use for timestamps, in Unix milliseconds."""
         own_ms = self.own_wall_ms()
-        time_ms = self._origin_ms + self.elapsed_ms()
+        time_ms = self._time_at_elapsed_zero_ms + self.elapsed_ms()
         if self.state is not ClockState.WRONG and abs(own_ms - time_ms) <= self.offset_max_ms:
             return own_ms
         return int(time_ms)
@@ -144,8 +144,8 @@ class ClusterClock:
         elapsed_ms = self.elapsed_ms()
         if (
             self.state is ClockState.AGREES
-            and abs(own_ms - self._origin_ms - elapsed_ms) <= self.offset_max_ms
-            and elapsed_ms - self._last_step_at_ms >= STEP_PAUSE_MS
+            and abs(own_ms - self._time_at_elapsed_zero_ms - elapsed_ms) <= self.offset_max_ms
+            and elapsed_ms - self._last_time_jump_at_ms >= STEP_PAUSE_MS
         ):
             return own_ms
         return None
@@ -155,7 +155,7 @@ class ClusterClock:
 
         Only this node's own readings of the clocks count, and not the times that controllers report.
         """
-        return int(self._origin_ms + self.elapsed_ms()) if self._has_majority else 0
+        return int(self._time_at_elapsed_zero_ms + self.elapsed_ms()) if self._has_majority else 0
 
     @property
     def was_confirmed(self) -> bool:
@@ -163,15 +163,15 @@ class ClusterClock:
         return self._was_confirmed
 
     @property
-    def own_ahead_ms(self) -> float:
+    def own_clock_ahead_ms(self) -> float:
         """How far this machine's own clock is ahead of the cluster's time."""
-        return self.own_wall_ms() - self._origin_ms - self.elapsed_ms()
+        return self.own_wall_ms() - self._time_at_elapsed_zero_ms - self.elapsed_ms()
 
-    def others_ahead_ms(self) -> Mapping[NodeId, float]:
+    def peer_clocks_ahead_ms(self) -> Mapping[NodeId, float]:
         """Return how far each other node's clock is ahead of the cluster's time, if recently read."""
         return {
-            node_id: reading.origin_ms - self._origin_ms
-            for node_id, reading in self._readings.items()
+            node_id: reading.origin_ms - self._time_at_elapsed_zero_ms
+            for node_id, reading in self._peer_clock_readings.items()
             if reading.origin_ms is not None and self._is_fresh(reading)
         }
 
@@ -183,7 +183,7 @@ class ClusterClock:
         `sent_ms` is this machine's `elapsed_ms` when it sent the heartbeat. `sent_ms` and `wall_ms` are
         0 if the node reports no clock.
         """
-        self._record_reading(self._readings, node_id, sent_ms, wall_ms)
+        self._record_reading(self._peer_clock_readings, node_id, sent_ms, wall_ms)
 
     def record_controller_time(self, node_id: NodeId, sent_ms: int, time_ms: int) -> None:
         """Record the cluster's time as a controller reported it in a heartbeat response."""
@@ -220,9 +220,9 @@ class ClusterClock:
         """
         self._other_nodes = others
         known = frozenset(others)
-        self._readings = {
+        self._peer_clock_readings = {
             node_id: reading
-            for node_id, reading in self._readings.items()
+            for node_id, reading in self._peer_clock_readings.items()
             if node_id in known and (reading.origin_ms is None or self._is_fresh(reading))
         }
         self._controller_readings = {
@@ -232,7 +232,7 @@ class ClusterClock:
         own_ms = self.own_wall_ms() - elapsed_ms
         clocks = [own_ms]
         nodes = 1 + len(others)
-        for reading in self._readings.values():
+        for reading in self._peer_clock_readings.values():
             if reading.origin_ms is None:
                 nodes -= 1
             else:
@@ -251,8 +251,8 @@ class ClusterClock:
         else:
             self.confirmed.clear()
             if not self._was_confirmed:
-                self._origin_ms = clocks[-1]
-        if self._was_confirmed and abs(own_ms - self._origin_ms) > self.offset_max_ms:
+                self._time_at_elapsed_zero_ms = clocks[-1]
+        if self._was_confirmed and abs(own_ms - self._time_at_elapsed_zero_ms) > self.offset_max_ms:
             self._last_wrong_at_ms = elapsed_ms
         if elapsed_ms - self._last_wrong_at_ms < DISTRUST_PERIOD_MS:
             self.state = ClockState.WRONG
@@ -268,10 +268,10 @@ class ClusterClock:
         return self.elapsed_ms() - reading.taken_ms <= READING_MAX_AGE_MS
 
     def _confirm_time(self, origin_ms: float, elapsed_ms: float) -> None:
-        step_ms = origin_ms - self._origin_ms
+        step_ms = origin_ms - self._time_at_elapsed_zero_ms
         if self._was_confirmed and abs(step_ms) > self.offset_max_ms:
-            self._last_step_at_ms = elapsed_ms
+            self._last_time_jump_at_ms = elapsed_ms
             _log.warning("cluster_time_stepped", extra={"by_ms": round(step_ms)})
-        self._origin_ms = origin_ms
+        self._time_at_elapsed_zero_ms = origin_ms
         self._was_confirmed = True
         self.confirmed.set()

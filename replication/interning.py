@@ -16,9 +16,9 @@ def interned(value: ValueT) -> ValueT:
 
     If the cache has no such object, `value` itself is cached and returned.
     """
-    return cast(ValueT, _first_seen(value))
+    return cast(ValueT, _canonical_instance(value))
 
 
 @lru_cache(VALUES_MAX, typed=True)
-def _first_seen(value: Hashable) -> Hashable:
+def _canonical_instance(value: Hashable) -> Hashable:
     return value

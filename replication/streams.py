@@ -27,10 +27,10 @@ async def receive_each(
     """
     if isinstance(stream, DirectStream):
         return await stream.receive_each(take)
-    return await receive_each_in_task(stream, take)
+    return await receive_each_by_awaiting(stream, take)
 
 
-async def receive_each_in_task(
+async def receive_each_by_awaiting(
     stream: ClientStream | ServerStream, take: Callable[[bytes], T | None]
 ) -> T | None:
     """Do what `receive_each` does, by awaiting the stream's `receive` in a loop."""

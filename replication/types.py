@@ -133,7 +133,7 @@ class Membership:
 
 
 @lru_cache(SHARED_REPLICAS_MAX)
-def shared_replica(replica_id: ReplicaId, node_id: NodeId, directory_id: DirectoryId) -> Replica:
+def interned_replica(replica_id: ReplicaId, node_id: NodeId, directory_id: DirectoryId) -> Replica:
     """Return a cached `Replica` with these ids, so that thousands of partitions share a few objects."""
     return Replica(replica_id, node_id, directory_id)
 

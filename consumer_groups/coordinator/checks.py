@@ -47,7 +47,7 @@ def check_group_name(name: GroupName) -> None:
     )
 
 
-def check_member(info: MemberInfo, *, polls: bool = False) -> None:
+def check_member_info(info: MemberInfo, *, polls: bool = False) -> None:
     """Validate a member's details. Raises INVALID_REQUEST, TOO_MANY_TOPICS or UNKNOWN_ASSIGNOR.
 
     A pattern is not validated until it is compiled.
@@ -169,7 +169,7 @@ def check_partitions(partitions: list[TopicPartition]) -> None:
             )
 
 
-def check_in_catalog(partitions: Iterable[TopicPartition], catalog: TopicCatalog) -> None:
+def check_partitions_exist(partitions: Iterable[TopicPartition], catalog: TopicCatalog) -> None:
     """Raise UNKNOWN_TOPIC or UNKNOWN_PARTITION unless all the partitions exist."""
     for partition in partitions:
         view = catalog.by_id.get(partition.topic_id)

@@ -26,7 +26,7 @@ from enum import Enum
 
 from consumer_groups.commands import ClassicJoin, ClassicLeave, ClassicSync
 from consumer_groups.coordinator.classic_checks import (
-    check_classic_bytes_limit,
+    check_classic_metadata_size,
     check_join,
     common_protocols,
     rebalancing_error,
@@ -76,7 +76,7 @@ def decide_join(
     """Return the records and notifications for a JoinGroup request of Kafka's classic protocol.
 
     The request may start a rebalance, or complete one and begin a new generation. Raises the errors of
-    `check_join`, `check_classic_bytes_limit` and `resolve_subscriptions`.
+    `check_join`, `check_classic_metadata_size` and `resolve_subscriptions`.
     """
     name = command.group
     info = command.member
@@ -100,7 +100,7 @@ def decide_join(
         draft.emit(RebalanceBegan(name, command.protocol_type))
     if command.is_new or classic_phase(draft.group) is ClassicPhase.JOINING:
         draft.emit(ProtocolsOffered(name, info.member_id, command.protocols, command.metadata))
-        check_classic_bytes_limit(state, draft.group)
+        check_classic_metadata_size(state, draft.group)
     _begin_generation_if_ready(draft)
     return draft.records, MemberNotifications(
         name, draft.group.epoch, removed=tuple(draft.removed_members)
@@ -151,7 +151,7 @@ def decide_sync(
     """Return the records and response for a SyncGroup request of Kafka's classic protocol.
 
     The request of the group's leader stores the members' assignments. Raises INCONSISTENT_GROUP_PROTOCOL
-    and the errors of `check_heartbeat` and `check_classic_bytes_limit`.
+    and the errors of `check_heartbeat` and `check_classic_metadata_size`.
     """
     group = check_heartbeat(state, command.caller)
     for claimed, known in (
@@ -167,7 +167,7 @@ def decide_sync(
     if group.members[command.caller.member_id].awaited:
         sent = {a.member_id: a for a in command.assignments if a.member_id in group.members}
         draft.emit(AssignmentsSent(group.name, tuple(sent.values())))
-        check_classic_bytes_limit(state, draft.group)
+        check_classic_metadata_size(state, draft.group)
     return draft.records, MemberNotifications(group.name, group.epoch)
 
 

@@ -89,7 +89,7 @@ def common_protocols(members: Iterable[Member]) -> list[str]:
     return [protocol for protocol in first if all(protocol in each for each in others)]
 
 
-def check_classic_bytes_limit(state: CoordinatorState, group: Group) -> None:
+def check_classic_metadata_size(state: CoordinatorState, group: Group) -> None:
     """Raise GROUP_FULL if the metadata and assignments in the updated `group` are too large."""
     before = state.groups.get(group.name)
     size = group.classic_bytes

@@ -11,7 +11,12 @@ from typing import Final
 
 from google.protobuf.message import DecodeError
 
-from consumer_groups.coordinator.state import CoordinatorState, CreatorUsage, Group, GroupsByName
+from consumer_groups.coordinator.state import (
+    CoordinatorState,
+    Group,
+    GroupsByName,
+    UsageOfGroupCreator,
+)
 from consumer_groups.records import Record
 from consumer_groups.types import Epoch
 from consumer_groups.v1 import coordinator_pb2 as pb
@@ -74,10 +79,10 @@ def decode_snapshot(data: bytes) -> CoordinatorState:
         groups = [_with_derived_fields(group_from_proto(group)) for group in message.groups]
     except ValueError as error:
         raise UnreadableGroupState(f"a snapshot of groups is not understood: {error}") from error
-    holdings: dict[str, CreatorUsage] = {}
+    holdings: dict[str, UsageOfGroupCreator] = {}
     for group in groups:
-        count, commits, size = holdings.get(group.creator, CreatorUsage())
-        holdings[group.creator] = CreatorUsage(
+        count, commits, size = holdings.get(group.creator, UsageOfGroupCreator())
+        holdings[group.creator] = UsageOfGroupCreator(
             count + 1, commits + group.commit_count, size + group.classic_bytes
         )
     return CoordinatorState(

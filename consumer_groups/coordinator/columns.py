@@ -32,7 +32,9 @@ def partitions_from_proto(messages: Iterable[pb.TopicPartitions]) -> tuple[Topic
     )
 
 
-def granted_to_proto(granted: Mapping[TopicPartition, Epoch]) -> Iterator[pb.GrantedPartitions]:
+def partition_grants_to_proto(
+    granted: Mapping[TopicPartition, Epoch],
+) -> Iterator[pb.GrantedPartitions]:
     """Encode a member's partitions, each with the epoch at which the member got it.
 
     There is one protobuf message per topic and epoch.
@@ -44,7 +46,9 @@ def granted_to_proto(granted: Mapping[TopicPartition, Epoch]) -> Iterator[pb.Gra
         yield pb.GrantedPartitions(topic_id=topic_id, epoch=epoch, partitions=numbers)
 
 
-def granted_from_proto(messages: Iterable[pb.GrantedPartitions]) -> dict[TopicPartition, Epoch]:
+def partition_grants_from_proto(
+    messages: Iterable[pb.GrantedPartitions],
+) -> dict[TopicPartition, Epoch]:
     """Decode a member's partitions, each with the epoch at which the member got it."""
     return {
         TopicPartition(TopicId(message.topic_id), PartitionNumber(number)): Epoch(message.epoch)

@@ -22,7 +22,7 @@ from consumer_groups.limits import (
     MEMBER_ID_CHARACTERS_MAX,
     NAME_CHARACTERS_MAX,
     available_to_user,
-    explain_share,
+    describe_user_share,
 )
 from consumer_groups.records import (
     Cause,
@@ -90,7 +90,7 @@ class GroupDecisionDraft:
             raise GroupError(
                 GroupErrorReason.TOO_MANY_GROUPS,
                 f"group {name} cannot be created: this coordinator has {len(state.groups)} of"
-                f" at most {GROUPS_MAX}{explain_share(user, held)}",
+                f" at most {GROUPS_MAX}{describe_user_share(user, held)}",
                 {"groups": str(len(state.groups)), "maximum": str(GROUPS_MAX)},
             )
         record = GroupCreated(name, state.epoch_floor, now_ms, catalog.next_serial, user)
@@ -142,7 +142,7 @@ class GroupDecisionDraft:
         detail = detail[:DETAIL_CHARACTERS_MAX]
         self.emit(EpochBumped(self.group.name, epoch, cause, at_ms, member_id, detail))
 
-    def compute_target(self) -> None:
+    def compute_target_assignment(self) -> None:
         """Run the group's assignor, and record the result as the new target assignment."""
         group = self.group
         members = group.members_in_join_order()
@@ -165,7 +165,7 @@ class GroupDecisionDraft:
             )
         )
 
-    def keep_target(self) -> None:
+    def keep_target_assignment(self) -> None:
         """Keep the target assignment as it is, and advance its epoch to the group epoch."""
         group = self.group
         self.emit(TargetAssigned(group.name, group.epoch, group.assignor, ()))

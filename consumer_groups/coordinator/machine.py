@@ -41,15 +41,15 @@ from consumer_groups.commands import (
     CommitOffsets,
     DeleteGroup,
     DeleteOffsets,
-    EndStaging,
     ExpireMember,
     ExpireOffsets,
     Join,
     Leave,
-    Poll,
+    NonMemberCommit,
+    PollingHeartbeat,
     ResetOffsets,
+    ResolveStagedOffsets,
     StageOffsets,
-    StoreOffsets,
     TopicsChanged,
 )
 from consumer_groups.coordinator import classic, codec, membership, offsets, polling, staging
@@ -114,24 +114,24 @@ def _dispatch_command(
     match command:
         case Join():
             return membership.decide_join(state, command)
-        case Poll():
-            return polling.decide_poll(state, command)
+        case PollingHeartbeat():
+            return polling.decide_polling_heartbeat(state, command)
         case AcknowledgeRevocation():
             return membership.decide_acknowledgement(state, command)
         case Leave():
             return membership.decide_leave(state, command)
         case ExpireMember():
-            return membership.decide_expiry(state, command)
+            return membership.decide_member_expiry(state, command)
         case TopicsChanged():
             return membership.decide_topics_changed(state, command)
         case CommitOffsets():
             return staging.supersede_staged_offsets(state, offsets.decide_commit(state, command))
-        case StoreOffsets():
+        case NonMemberCommit():
             return staging.supersede_staged_offsets(
                 state, offsets.decide_non_member_commit(state, command)
             )
         case ResetOffsets():
-            return offsets.decide_reset(state, command)
+            return offsets.decide_offset_reset(state, command)
         case DeleteOffsets():
             return offsets.decide_delete_offsets(state, command)
         case ExpireOffsets():
@@ -154,7 +154,7 @@ def _dispatch_command(
             )
         case StageOffsets():
             return staging.decide_stage_offsets(state, command)
-        case EndStaging():
-            return staging.decide_end_staging(state, command)
+        case ResolveStagedOffsets():
+            return staging.decide_resolve_staged_offsets(state, command)
         case _:
             assert_never(command)

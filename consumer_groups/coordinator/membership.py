@@ -11,7 +11,11 @@ from consumer_groups.commands import (
     TopicsChanged,
 )
 from consumer_groups.coordinator import classic
-from consumer_groups.coordinator.checks import check_group_name, check_member, check_room_for_member
+from consumer_groups.coordinator.checks import (
+    check_group_name,
+    check_member_info,
+    check_room_for_member,
+)
 from consumer_groups.coordinator.draft import (
     GroupDecisionDraft,
     assignment_of,
@@ -57,7 +61,7 @@ def decide_join(state: CoordinatorState, command: Join) -> tuple[list[Record], J
     GROUP_FULL or TOO_MANY_*.
     """
     check_group_name(command.group)
-    check_member(command.member, polls=command.is_polling)
+    check_member_info(command.member, polls=command.is_polling)
     group = state.groups.get(command.group)
     if group is not None and group.protocol_type and group.members:
         raise GroupError(
@@ -75,7 +79,7 @@ def decide_join(state: CoordinatorState, command: Join) -> tuple[list[Record], J
     draft = GroupDecisionDraft.for_new_or_existing_group(
         state, command.group, command.now_ms, command.catalog, command.user
     )
-    replaced = _static_predecessor(draft, command)
+    replaced = _find_replaced_static_member(draft, command)
     _add_member(draft, command, replaced)
     assignment = assignment_of(draft.group, member_id)
     replaced_id = replaced.info.member_id if replaced is not None else NO_MEMBER
@@ -105,13 +109,13 @@ def _decide_rejoin(
         voted_otherwise = info.assignor != before.assignor
         if topics_changed or voted_otherwise or info.subscription != before.subscription:
             draft.bump_epoch(Cause.SUBSCRIPTION_CHANGED, command.now_ms, member_id, info.client_id)
-            draft.compute_target()
+            draft.compute_target_assignment()
             draft.reconcile()
     assignment = assignment_of(draft.group, member_id)
     return draft.records, JoinResult(assignment, draft.notifications(member_id), True)
 
 
-def _static_predecessor(draft: GroupDecisionDraft, command: Join) -> Member | None:
+def _find_replaced_static_member(draft: GroupDecisionDraft, command: Join) -> Member | None:
     """Return the earlier member with the joining member's instance id, which it replaces, or None.
 
     Raises INSTANCE_ID_IN_USE if that member is still connected, or GROUP_FULL if there is none and the
@@ -160,9 +164,9 @@ def _add_member(draft: GroupDecisionDraft, command: Join, replaced: Member | Non
         and replaced.info.subscription == info.subscription
         and replaced.info.assignor == info.assignor
     ):
-        draft.keep_target()
+        draft.keep_target_assignment()
     else:
-        draft.compute_target()
+        draft.compute_target_assignment()
     draft.reconcile()
 
 
@@ -203,7 +207,7 @@ def decide_leave(
     return draft.records, draft.notifications()
 
 
-def decide_expiry(
+def decide_member_expiry(
     state: CoordinatorState, command: ExpireMember
 ) -> tuple[list[Record], MemberExpiryResult]:
     """Remove a member that has timed out. An outdated command changes nothing, and is not an error."""
@@ -241,7 +245,7 @@ def decide_topics_changed(
         ]
         detail = ", ".join(dict.fromkeys(sorted(names)))
         draft.bump_epoch(Cause.TOPICS_CHANGED, command.now_ms, detail=detail)
-        draft.compute_target()
+        draft.compute_target_assignment()
         draft.reconcile()
     return draft.records, draft.notifications()
 
@@ -254,5 +258,5 @@ def _remove_member(draft: GroupDecisionDraft, member: Member, cause: Cause, now_
     draft.emit(MemberRemoved(draft.group.name, info.member_id, now_ms))
     draft.bump_epoch(cause, now_ms, info.member_id, info.instance_id or info.client_id)
     drop_unsubscribed_topics(draft)
-    draft.compute_target()
+    draft.compute_target_assignment()
     draft.reconcile()

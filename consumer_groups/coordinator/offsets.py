@@ -12,14 +12,14 @@ from consumer_groups.commands import (
     DeleteGroup,
     DeleteOffsets,
     ExpireOffsets,
+    NonMemberCommit,
     OffsetToCommit,
     ResetOffsets,
-    StoreOffsets,
 )
 from consumer_groups.coordinator.checks import (
     check_group_name,
-    check_in_catalog,
     check_partitions,
+    check_partitions_exist,
     format_partitions,
     validate_and_sort_offsets,
 )
@@ -35,7 +35,7 @@ from consumer_groups.coordinator.replay import replay_all
 from consumer_groups.coordinator.state import CoordinatorState, Group, Member
 from consumer_groups.coordinator.topics import apply_catalog, check_catalog_not_stale
 from consumer_groups.errors import GroupError, GroupErrorReason
-from consumer_groups.limits import COMMITTED_OFFSETS_MAX, available_to_user, explain_share
+from consumer_groups.limits import COMMITTED_OFFSETS_MAX, available_to_user, describe_user_share
 from consumer_groups.records import (
     Cause,
     Forgotten,
@@ -72,7 +72,7 @@ def decide_commit(
     fenced = tuple(p for p, *_ in offsets if not _may_commit(member, p, command.member_epoch))
     if fenced:
         raise _fenced_commit_error(group, command, fenced)
-    check_commit_limit(state, group, offsets)
+    check_committed_offset_limit(state, group, offsets)
     record = OffsetsCommitted(command.group, command.now_ms, offsets)
     return [record], OffsetsStored(command.group, len(offsets))
 
@@ -122,8 +122,8 @@ def decide_classic_commit(
     if classic_phase(group) is ClassicPhase.SYNCING:
         raise rebalancing_error(group)
     check_catalog_not_stale(group, command.catalog)
-    check_in_catalog([p for p, *_ in offsets], command.catalog)
-    check_commit_limit(state, group, offsets)
+    check_partitions_exist([p for p, *_ in offsets], command.catalog)
+    check_committed_offset_limit(state, group, offsets)
     record = OffsetsCommitted(group.name, command.now_ms, offsets, command.catalog.version)
     return [record], OffsetsStored(group.name, len(offsets))
 
@@ -177,7 +177,7 @@ def _merge_commit_records(records: list[OffsetsCommitted]) -> OffsetsCommitted:
 
 
 def decide_non_member_commit(
-    state: CoordinatorState, command: StoreOffsets
+    state: CoordinatorState, command: NonMemberCommit
 ) -> tuple[list[Record], OffsetsStored]:
     """Validate an offset commit from outside the group, and return its records and response.
 
@@ -191,13 +191,13 @@ def decide_non_member_commit(
     )
     _check_no_members(draft.group)
     check_catalog_not_stale(draft.group, command.catalog)
-    check_in_catalog([p for p, *_ in offsets], command.catalog)
-    check_commit_limit(state, draft.group, offsets)
+    check_partitions_exist([p for p, *_ in offsets], command.catalog)
+    check_committed_offset_limit(state, draft.group, offsets)
     draft.emit(OffsetsCommitted(command.group, command.now_ms, offsets, command.catalog.version))
     return draft.records, OffsetsStored(command.group, len(offsets))
 
 
-def decide_reset(
+def decide_offset_reset(
     state: CoordinatorState, command: ResetOffsets
 ) -> tuple[list[Record], MemberNotifications]:
     """Return the records and response for an operator's reset of a group's committed offsets.
@@ -215,10 +215,10 @@ def decide_reset(
     draft = GroupDecisionDraft.for_existing_group(state, command.group)
     if draft.group.protocol_type:
         _check_no_members(draft.group)
-    _check_not_staged(draft.group, partitions)
+    _check_no_transactional_offsets(draft.group, partitions)
     check_catalog_not_stale(draft.group, command.catalog)
-    check_in_catalog(partitions, command.catalog)
-    check_commit_limit(state, draft.group, offsets)
+    check_partitions_exist(partitions, command.catalog)
+    check_committed_offset_limit(state, draft.group, offsets)
     topics_changed = bool(draft.group.members) and apply_catalog(draft, command.catalog)
     fenced = tuple(p for p in partitions if p in draft.group.owners)
     if fenced:
@@ -229,9 +229,9 @@ def decide_reset(
         detail = f"{len(partitions)} partitions"
         draft.bump_epoch(Cause.OFFSETS_RESET, command.now_ms, detail=detail)
         if topics_changed:
-            draft.compute_target()
+            draft.compute_target_assignment()
         else:
-            draft.keep_target()
+            draft.keep_target_assignment()
         draft.reconcile()
     return draft.records, draft.notifications()
 
@@ -250,7 +250,7 @@ def decide_delete_offsets(
     group = draft.group
     if group.protocol_type and not all(m.info.subscription.topics for m in group.members.values()):
         _check_no_members(group)
-    _check_not_staged(group, partitions)
+    _check_no_transactional_offsets(group, partitions)
     in_use = tuple(p for p in partitions if p.topic_id in group.topics or p in group.owners)
     if in_use:
         raise GroupError(
@@ -295,7 +295,7 @@ def decide_delete_group(
     """Return the records and response for deleting a group. Raises UNKNOWN_GROUP or GROUP_NOT_EMPTY."""
     group = require_group(state, command.group)
     _check_no_members(group)
-    _check_not_staged(group, group.staged_partitions())
+    _check_no_transactional_offsets(group, group.partitions_in_open_transactions())
     removed = OffsetsRemoved(group.name, group.commit_count, group_deleted=True)
     return [GroupDeleted(group.name)], removed
 
@@ -309,12 +309,12 @@ def _check_no_members(group: Group) -> None:
         )
 
 
-def _check_not_staged(group: Group, partitions: Iterable[TopicPartition]) -> None:
+def _check_no_transactional_offsets(group: Group, partitions: Iterable[TopicPartition]) -> None:
     """Raise GROUP_NOT_EMPTY if an open transaction has pending offsets for one of these partitions.
 
     Its commit could undo the reset or deletion that an operator is asking for.
     """
-    if staged := tuple(sorted(group.staged_partitions().intersection(partitions))):
+    if staged := tuple(sorted(group.partitions_in_open_transactions().intersection(partitions))):
         raise GroupError(
             GroupErrorReason.GROUP_NOT_EMPTY,
             f"an open transaction has offsets of group {group.name}: stop its producer and wait"
@@ -323,7 +323,7 @@ def _check_not_staged(group: Group, partitions: Iterable[TopicPartition]) -> Non
         )
 
 
-def check_commit_limit(
+def check_committed_offset_limit(
     state: CoordinatorState, group: Group, offsets: Sequence[OffsetToCommit]
 ) -> None:
     """Raise TOO_MANY_COMMITS if committing these offsets would exceed the coordinator's limit.
@@ -338,6 +338,6 @@ def check_commit_limit(
         raise GroupError(
             GroupErrorReason.TOO_MANY_COMMITS,
             f"{more} new offsets are too many: this coordinator has {state.commit_count} of at"
-            f" most {COMMITTED_OFFSETS_MAX}{explain_share(group.creator, held)}",
+            f" most {COMMITTED_OFFSETS_MAX}{describe_user_share(group.creator, held)}",
             {"value": str(more), "maximum": str(free)},
         )

@@ -25,7 +25,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from consumer_groups.commands import AcknowledgeRevocation, Join, Poll
+from consumer_groups.commands import AcknowledgeRevocation, Join, PollingHeartbeat
 from consumer_groups.coordinator import membership
 from consumer_groups.coordinator.draft import require_member
 from consumer_groups.coordinator.replay import replay_all
@@ -39,7 +39,9 @@ _NEXT_EPOCH = Epoch(-1)
 """A placeholder for the new epoch, which is not known until the end of the decision."""
 
 
-def decide_poll(state: CoordinatorState, command: Poll) -> tuple[list[Record], PollResult]:
+def decide_polling_heartbeat(
+    state: CoordinatorState, command: PollingHeartbeat
+) -> tuple[list[Record], PollResult]:
     """Return the records and response for a heartbeat of a Kafka KIP-848 consumer.
 
     This joins the member if necessary, notes the partitions that it reports, and updates its assignment.
@@ -48,7 +50,7 @@ def decide_poll(state: CoordinatorState, command: Poll) -> tuple[list[Record], P
     """
     name = command.group
     member_id = command.member.member_id
-    before = _validated_poller(state, command)
+    before = _validated_polling_state(state, command)
     join = Join(
         name,
         command.member,
@@ -61,7 +63,7 @@ def decide_poll(state: CoordinatorState, command: Poll) -> tuple[list[Record], P
     records, _ = membership.decide_join(state, join)
     state = replay_all(state, records)
     member = state.groups[name].members[member_id]
-    poller = _apply_report(before, command)
+    poller = _apply_reported_partitions(before, command)
     if released := tuple(p for p in member.revoking if not poller.may_read(p)):
         acknowledgement = AcknowledgeRevocation(name, member_id, member.epoch, released)
         more, _ = membership.decide_acknowledgement(state, acknowledgement)
@@ -70,8 +72,8 @@ def decide_poll(state: CoordinatorState, command: Poll) -> tuple[list[Record], P
     group = state.groups[name]
     member = group.members[member_id]
     if not poller.away:
-        _check_offered_topics(group, member, poller)
-        poller = _advance_towards_owned(member, poller)
+        _check_offered_topics_exist(group, member, poller)
+        poller = _withdraw_or_offer_partitions(member, poller)
     if records or poller != before:
         poller = _with_new_epoch(poller, Epoch(group.epoch + 1), command.member_epoch)
         records.append(MemberPolled(name, member_id, poller))
@@ -80,7 +82,7 @@ def decide_poll(state: CoordinatorState, command: Poll) -> tuple[list[Record], P
     return records, PollResult(poller.epoch, assigned, settled, len(group.members))
 
 
-def _validated_poller(state: CoordinatorState, command: Poll) -> Poller:
+def _validated_polling_state(state: CoordinatorState, command: PollingHeartbeat) -> Poller:
     """Validate a KIP-848 heartbeat's epoch, and return the member's `Poller`, or a new one at a join."""
     name = command.group
     member_id = command.member.member_id
@@ -112,7 +114,7 @@ def _validated_poller(state: CoordinatorState, command: Poll) -> Poller:
     return poller
 
 
-def _apply_report(poller: Poller, command: Poll) -> Poller:
+def _apply_reported_partitions(poller: Poller, command: PollingHeartbeat) -> Poller:
     """Return the member's polling state, updated for the partitions that its heartbeat says it owns."""
     epoch = command.member_epoch
     owned = command.owned
@@ -147,7 +149,7 @@ def _apply_report(poller: Poller, command: Poll) -> Poller:
     )
 
 
-def _check_offered_topics(group: Group, member: Member, poller: Poller) -> None:
+def _check_offered_topics_exist(group: Group, member: Member, poller: Poller) -> None:
     """Raise STALE_MEMBER_EPOCH if the member has yet to confirm a partition of a topic that is gone.
 
     The topic was deleted or unsubscribed. The client no longer looks it up, so it might never confirm
@@ -164,7 +166,7 @@ def _check_offered_topics(group: Group, member: Member, poller: Poller) -> None:
             )
 
 
-def _advance_towards_owned(member: Member, poller: Poller) -> Poller:
+def _withdraw_or_offer_partitions(member: Member, poller: Poller) -> Poller:
     """Return the member's polling state, updated for the partitions that the group now gives it.
 
     Partitions that the member has lost are withdrawn first. New ones are offered only when the member

@@ -292,22 +292,22 @@ def groups_to_refresh(
         for name in ({**after.by_name, **earlier} if patterns else subscribed)
         if (now := after.by_name.get(name)) is not (then := earlier.get(name)) and now != then
     }
-    matching = {text: _matches_any(text, changed) for text in patterns}
+    matching = {text: _pattern_matches_any(text, changed) for text in patterns}
     return tuple(
         sorted(
             name
             for name, group in state.groups.items()
-            if _needs_refresh(group, after, changed, matching)
+            if _is_affected_by_topic_change(group, after, changed, matching)
         )
     )
 
 
-def _matches_any(text: str, names: Iterable[str]) -> bool:
+def _pattern_matches_any(text: str, names: Iterable[str]) -> bool:
     pattern = compile_pattern(text)
     return any(pattern.matches(name) for name in names)
 
 
-def _needs_refresh(
+def _is_affected_by_topic_change(
     group: Group, after: TopicCatalog, changed: dict[str, None], matching: dict[str, bool]
 ) -> bool:
     if after.next_serial and not group.younger_from:

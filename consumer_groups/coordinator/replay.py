@@ -12,10 +12,10 @@ from typing import assert_never
 
 from consumer_groups.coordinator.state import (
     CoordinatorState,
-    CreatorUsage,
     Group,
     Member,
     Rebalance,
+    UsageOfGroupCreator,
     add_usage,
 )
 from consumer_groups.limits import RECENT_REBALANCES_MAX
@@ -59,14 +59,16 @@ def replay(state: CoordinatorState, record: Record) -> CoordinatorState:
     group = state.groups.get(record.group)
     match record:
         case GroupCreated() if group is None:
-            holdings = add_usage(state.usage_by_creator, record.creator, CreatorUsage(groups=1))
+            holdings = add_usage(
+                state.usage_by_creator, record.creator, UsageOfGroupCreator(groups=1)
+            )
             return replace(
                 state, groups=state.groups.put(new_group(record)), usage_by_creator=holdings
             )
         case GroupDeleted():
             if group is None:
                 return state
-            freed = CreatorUsage(-1, -group.commit_count, -group.classic_bytes)
+            freed = UsageOfGroupCreator(-1, -group.commit_count, -group.classic_bytes)
             return CoordinatorState(
                 state.groups.without(record.group),
                 Epoch(max(state.epoch_floor, group.epoch)),
@@ -77,7 +79,7 @@ def replay(state: CoordinatorState, record: Record) -> CoordinatorState:
         case _:
             if group is None:
                 return state
-            return _with_group(state, group, apply_to_group(group, record))
+            return _with_group_replaced(state, group, apply_to_group(group, record))
 
 
 def replay_all(state: CoordinatorState, records: Iterable[Record]) -> CoordinatorState:
@@ -90,28 +92,30 @@ def replay_all(state: CoordinatorState, records: Iterable[Record]) -> Coordinato
         if isinstance(record, OffsetsCommitted):
             commits.setdefault(record.group, []).append(record)
         else:
-            state = replay(_with_commits(state, commits), record)
+            state = replay(_apply_commits_to_groups(state, commits), record)
             commits = {}
-    return _with_commits(state, commits)
+    return _apply_commits_to_groups(state, commits)
 
 
-def _with_commits(
+def _apply_commits_to_groups(
     state: CoordinatorState, commits: dict[GroupName, list[OffsetsCommitted]]
 ) -> CoordinatorState:
     for name, records in commits.items():
         if (group := state.groups.get(name)) is not None:
-            state = _with_group(state, group, _apply_commits(group, records))
+            state = _with_group_replaced(state, group, _apply_commits(group, records))
     return state
 
 
-def _with_group(state: CoordinatorState, before: Group, after: Group) -> CoordinatorState:
+def _with_group_replaced(state: CoordinatorState, before: Group, after: Group) -> CoordinatorState:
     more_commits = after.commit_count - before.commit_count
     more_bytes = 0
     if after.members is not before.members:
         more_bytes = after.classic_bytes - before.classic_bytes
     holdings = state.usage_by_creator
     if more_commits or more_bytes:
-        holdings = add_usage(holdings, after.creator, CreatorUsage(0, more_commits, more_bytes))
+        holdings = add_usage(
+            holdings, after.creator, UsageOfGroupCreator(0, more_commits, more_bytes)
+        )
     return CoordinatorState(
         state.groups.put(after),
         state.epoch_floor,
@@ -139,10 +143,10 @@ def apply_to_group(group: Group, record: Record) -> Group:
         case OffsetsCommitted():
             return _apply_commits(group, [record])
         case OffsetsStaged():
-            others = _staged_by_others(group, record.staged.producer_id)
+            others = _staged_by_other_producers(group, record.staged.producer_id)
             return replace(group, staged=(*others, record.staged))
         case StagingEnded():
-            return replace(group, staged=_staged_by_others(group, record.producer_id))
+            return replace(group, staged=_staged_by_other_producers(group, record.producer_id))
         case MemberJoined():
             return _apply_member_joined(group, record)
         case MemberPolled():
@@ -180,7 +184,7 @@ def apply_to_group(group: Group, record: Record) -> Group:
             assert_never(record)
 
 
-def _staged_by_others(group: Group, producer_id: int) -> tuple[StagedOffsets, ...]:
+def _staged_by_other_producers(group: Group, producer_id: int) -> tuple[StagedOffsets, ...]:
     return tuple(each for each in group.staged if each.producer_id != producer_id)
 
 

@@ -13,15 +13,15 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from math import inf
 
-from consumer_groups.commands import CommitOffsets, EndStaging, StageOffsets
+from consumer_groups.commands import CommitOffsets, ResolveStagedOffsets, StageOffsets
 from consumer_groups.coordinator.checks import (
     check_group_name,
-    check_in_catalog,
+    check_partitions_exist,
     validate_and_sort_offsets,
 )
 from consumer_groups.coordinator.classic_checks import require_current_generation
 from consumer_groups.coordinator.draft import GroupDecisionDraft
-from consumer_groups.coordinator.offsets import check_commit_limit, decide_commit
+from consumer_groups.coordinator.offsets import check_committed_offset_limit, decide_commit
 from consumer_groups.coordinator.state import CoordinatorState, Group
 from consumer_groups.coordinator.topics import check_catalog_not_stale
 from consumer_groups.errors import GroupError, GroupErrorReason
@@ -58,17 +58,17 @@ def decide_stage_offsets(
     elif member_id or epoch >= 0:
         decide_commit(state, CommitOffsets(name, member_id, Epoch(epoch), offsets, command.now_ms))
     check_catalog_not_stale(draft.group, command.catalog)
-    check_in_catalog([partition for partition, *_ in offsets], command.catalog)
+    check_partitions_exist([partition for partition, *_ in offsets], command.catalog)
     newest = {each.partition: each for each in offsets}
     rank = 1 + max((max(each.ranks, default=0) for each in draft.group.staged), default=0)
     ranks = dict.fromkeys(newest, rank)
     if (
-        before := _staged_by_producer(draft.group, command.producer_id)
+        before := _staged_offsets_of_producer(draft.group, command.producer_id)
     ) and before.serial == command.serial:
         newest = {each.partition: each for each in before.offsets} | newest
-        ranks = _ranks_by_partition(before) | ranks
+        ranks = _arrival_order_by_partition(before) | ranks
     merged = tuple(sorted(newest.values()))
-    check_commit_limit(state, draft.group, merged)
+    check_committed_offset_limit(state, draft.group, merged)
     others = sum(len(each.offsets) for each in draft.group.staged if each is not before)
     if others + len(merged) > STAGED_OFFSETS_MAX:
         raise GroupError(
@@ -90,15 +90,15 @@ def decide_stage_offsets(
     return draft.records, OffsetsStored(name, len(offsets))
 
 
-def decide_end_staging(
-    state: CoordinatorState, command: EndStaging
+def decide_resolve_staged_offsets(
+    state: CoordinatorState, command: ResolveStagedOffsets
 ) -> tuple[list[Record], OffsetsStored]:
     """Return the records that commit or discard the pending offsets of a finished transaction.
 
     The response counts the offsets that were pending, which may be none.
     """
     group = state.groups.get(command.group)
-    staged = None if group is None else _staged_by_producer(group, command.producer_id)
+    staged = None if group is None else _staged_offsets_of_producer(group, command.producer_id)
     if group is None or staged is None or staged.serial > command.serial:
         return [], OffsetsStored(command.group, 0)
     records: list[Record] = [StagingEnded(command.group, command.producer_id)]
@@ -106,7 +106,7 @@ def decide_end_staging(
         records.append(
             OffsetsCommitted(command.group, command.now_ms, staged.offsets, staged.catalog_version)
         )
-        records += _drop_earlier_staged(group, _ranks_by_partition(staged))
+        records += _drop_superseded_staged_offsets(group, _arrival_order_by_partition(staged))
     return records, OffsetsStored(command.group, len(staged.offsets))
 
 
@@ -122,18 +122,22 @@ def supersede_staged_offsets(
         group = state.groups.get(record.group)
         if group is not None and group.staged and isinstance(record, OffsetsCommitted):
             ranks = {each.partition: inf for each in record.offsets}
-            records = [*records, *_drop_earlier_staged(group, ranks)]
+            records = [*records, *_drop_superseded_staged_offsets(group, ranks)]
     return records, response
 
 
-def _drop_earlier_staged(group: Group, ranks: Mapping[TopicPartition, float]) -> Iterator[Record]:
+def _drop_superseded_staged_offsets(
+    group: Group, ranks: Mapping[TopicPartition, float]
+) -> Iterator[Record]:
     """Yield records that remove pending transactional offsets that arrived before a committed one.
 
     A rank is an offset's place in the order of arrival. `ranks` has the committed rank by partition.
     """
     for staged in group.staged:
         kept = {
-            p: rank for p, rank in _ranks_by_partition(staged).items() if rank >= ranks.get(p, 0)
+            p: rank
+            for p, rank in _arrival_order_by_partition(staged).items()
+            if rank >= ranks.get(p, 0)
         }
         if not kept:
             yield StagingEnded(group.name, staged.producer_id)
@@ -144,10 +148,10 @@ def _drop_earlier_staged(group: Group, ranks: Mapping[TopicPartition, float]) ->
             )
 
 
-def _ranks_by_partition(staged: StagedOffsets) -> dict[TopicPartition, int]:
+def _arrival_order_by_partition(staged: StagedOffsets) -> dict[TopicPartition, int]:
     ranks = staged.ranks or (0,) * len(staged.offsets)
     return {each.partition: rank for each, rank in zip(staged.offsets, ranks, strict=True)}
 
 
-def _staged_by_producer(group: Group, producer_id: int) -> StagedOffsets | None:
+def _staged_offsets_of_producer(group: Group, producer_id: int) -> StagedOffsets | None:
     return next((each for each in group.staged if each.producer_id == producer_id), None)

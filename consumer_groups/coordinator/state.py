@@ -77,7 +77,7 @@ class Member:
     awaited: bool = False
     """Whether the classic group waits for this member to join or, as its leader, to assign."""
 
-    def metadata_of(self, protocol: str) -> bytes:
+    def metadata_for_protocol(self, protocol: str) -> bytes:
         """Return the metadata that this classic member sent in JoinGroup for the given protocol."""
         return self.metadata[self.protocols.index(protocol)]
 
@@ -153,7 +153,7 @@ class Group:
         commits = self.commits.get(partition[0])
         return commits.get(partition[1]) if commits is not None else None
 
-    def staged_partitions(self) -> frozenset[TopicPartition]:
+    def partitions_in_open_transactions(self) -> frozenset[TopicPartition]:
         """Return the partitions whose committed offset an open transaction may still change."""
         return frozenset(offset.partition for each in self.staged for offset in each.offsets)
 
@@ -234,7 +234,7 @@ def _bucket_index(name: GroupName) -> int:
     return zlib.crc32(name.encode()) % BUCKET_COUNT
 
 
-class CreatorUsage(NamedTuple):
+class UsageOfGroupCreator(NamedTuple):
     """What one user's groups count toward the coordinator's limits on groups, offsets and bytes."""
 
     groups: int = 0
@@ -243,11 +243,11 @@ class CreatorUsage(NamedTuple):
 
 
 def add_usage(
-    holdings: Mapping[str, CreatorUsage], user: str, more: CreatorUsage
-) -> dict[str, CreatorUsage]:
+    holdings: Mapping[str, UsageOfGroupCreator], user: str, more: UsageOfGroupCreator
+) -> dict[str, UsageOfGroupCreator]:
     """Return a copy of the usage per user, with `more` added for `user`. `more` may be negative."""
     after = dict(holdings)
-    holding = CreatorUsage(*map(add, after.pop(user, CreatorUsage()), more))
+    holding = UsageOfGroupCreator(*map(add, after.pop(user, UsageOfGroupCreator()), more))
     if holding.groups:
         after[user] = holding
     return after
@@ -267,9 +267,9 @@ class CoordinatorState:
     """The number of committed offsets of all groups."""
     classic_bytes: int = 0
     """The sum of `Group.classic_bytes` over all groups."""
-    usage_by_creator: Mapping[str, CreatorUsage] = field(default_factory=dict)
+    usage_by_creator: Mapping[str, UsageOfGroupCreator] = field(default_factory=dict)
     """How much of the limits the groups of each creator use."""
 
-    def usage_of(self, user: str) -> CreatorUsage:
+    def usage_of(self, user: str) -> UsageOfGroupCreator:
         """Return how many groups, offsets and bytes count toward this user's share of the limits."""
-        return self.usage_by_creator.get(user, CreatorUsage())
+        return self.usage_by_creator.get(user, UsageOfGroupCreator())

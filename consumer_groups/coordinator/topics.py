@@ -69,7 +69,7 @@ def resolve_subscriptions(draft: GroupDecisionDraft, catalog: TopicCatalog) -> b
     """
     check_catalog_not_stale(draft.group, catalog)
     if not draft.group.younger_from and catalog.next_serial:
-        began = _inferred_younger_from(draft.group, catalog)
+        began = _infer_first_newer_partition(draft.group, catalog)
         draft.emit(GroupCreated(draft.group.name, draft.group.epoch, 0, began))
     group = draft.group
     names, patterns = _subscribed_names_and_patterns(group)
@@ -150,7 +150,7 @@ def _matching_topic_ids(text: str, catalog: TopicCatalog) -> tuple[TopicId, ...]
     )
 
 
-def _inferred_younger_from(group: Group, catalog: TopicCatalog) -> PartitionSerial:
+def _infer_first_newer_partition(group: Group, catalog: TopicCatalog) -> PartitionSerial:
     """Estimate which partitions are newer than a group that an older release created.
 
     Return the first such partition's serial, its number in the cluster's order of creation. Partitions

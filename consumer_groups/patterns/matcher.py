@@ -40,7 +40,7 @@ class _Automaton:
     """
 
     def __init__(self, text: str) -> None:
-        self._text = text
+        self._pattern_text = text
         self.consumes: list[frozenset[str] | None] = [None]
         self.successors: list[tuple[int, ...]] = [()]
         self.start_state = 0
@@ -54,9 +54,9 @@ class _Automaton:
         if len(self.consumes) >= PATTERN_STATES_MAX:
             raise GroupError(
                 GroupErrorReason.INVALID_PATTERN,
-                f"pattern {self._text!a} needs more than {PATTERN_STATES_MAX} states: fewer"
+                f"pattern {self._pattern_text!a} needs more than {PATTERN_STATES_MAX} states: fewer"
                 " or smaller repetitions are allowed",
-                {"pattern": ascii(self._text), "maximum": str(PATTERN_STATES_MAX)},
+                {"pattern": ascii(self._pattern_text), "maximum": str(PATTERN_STATES_MAX)},
             )
         self.consumes.append(consumes)
         self.successors.append(after)
@@ -102,7 +102,7 @@ class Pattern:
 
     def __init__(self, text: str, automaton: _Automaton) -> None:
         self.text = text
-        self._consumes = automaton.consumes
+        self._characters_by_state = automaton.consumes
         self._successors = automaton.successors
         self._start_states = self._epsilon_closure((automaton.start_state,))
         self._reset_cache()
@@ -149,7 +149,7 @@ class Pattern:
         onward = [
             self._successors[state][0]
             for state in states
-            if (allowed := self._consumes[state]) is not None and character in allowed
+            if (allowed := self._characters_by_state[state]) is not None and character in allowed
         ]
         following = self._cache_state_set(self._epsilon_closure(onward)) if onward else _NO_MATCH
         self._transitions[current][character] = following
@@ -167,6 +167,6 @@ class Pattern:
             if state in found:
                 continue
             found[state] = None
-            if self._consumes[state] is None:
+            if self._characters_by_state[state] is None:
                 pending += self._successors[state]
-        return tuple(sorted(s for s in found if s == 0 or self._consumes[s] is not None))
+        return tuple(sorted(s for s in found if s == 0 or self._characters_by_state[s] is not None))

@@ -10,10 +10,10 @@ from typing import assert_never, cast
 from consumer_groups.coordinator.columns import (
     commits_from_proto,
     commits_to_proto,
-    granted_from_proto,
-    granted_to_proto,
     offsets_from_proto,
     offsets_to_proto,
+    partition_grants_from_proto,
+    partition_grants_to_proto,
     partitions_from_proto,
     partitions_to_proto,
 )
@@ -208,8 +208,8 @@ def member_from_proto(message: pb.MemberSnapshot) -> Member:
         message.joined_at_ms,
         Epoch(message.epoch),
         partitions_from_proto(message.target),
-        granted_from_proto(message.owned),
-        granted_from_proto(message.revoking),
+        partition_grants_from_proto(message.owned),
+        partition_grants_from_proto(message.revoking),
         poller_from_proto(message.poller) if message.HasField("poller") else None,
         tuple(message.protocols),
         tuple(message.metadata),
@@ -325,8 +325,8 @@ def member_to_proto(value: Member, message: pb.MemberSnapshot) -> None:
     message.joined_at_ms = value.joined_at_ms
     message.epoch = value.epoch
     message.target.extend(partitions_to_proto(value.target))
-    message.owned.extend(granted_to_proto(value.owned))
-    message.revoking.extend(granted_to_proto(value.revoking))
+    message.owned.extend(partition_grants_to_proto(value.owned))
+    message.revoking.extend(partition_grants_to_proto(value.revoking))
     if value.poller is not None:
         poller_to_proto(value.poller, message.poller)
     message.protocols.extend(value.protocols)
@@ -422,10 +422,10 @@ def poller_from_proto(message: pb.Poller) -> Poller:
         Epoch(message.epoch),
         Epoch(message.oldest_epoch),
         message.away,
-        granted_from_proto(message.since),
-        granted_from_proto(message.offered),
-        granted_from_proto(message.taken),
-        granted_from_proto(message.withdrawn),
+        partition_grants_from_proto(message.since),
+        partition_grants_from_proto(message.offered),
+        partition_grants_from_proto(message.taken),
+        partition_grants_from_proto(message.withdrawn),
     )
 
 
@@ -436,10 +436,10 @@ def poller_to_proto(value: Poller, message: pb.Poller) -> None:
     message.epoch = value.epoch
     message.oldest_epoch = value.oldest_epoch
     message.away = value.away
-    message.since.extend(granted_to_proto(value.since))
-    message.offered.extend(granted_to_proto(value.offered))
-    message.taken.extend(granted_to_proto(value.taken))
-    message.withdrawn.extend(granted_to_proto(value.withdrawn))
+    message.since.extend(partition_grants_to_proto(value.since))
+    message.offered.extend(partition_grants_to_proto(value.offered))
+    message.taken.extend(partition_grants_to_proto(value.taken))
+    message.withdrawn.extend(partition_grants_to_proto(value.withdrawn))
 
 
 def protocols_offered_from_proto(

@@ -19,7 +19,7 @@ from jepsen_like.checkers.history import Operation
 from jepsen_like.checkers.recording import Recording
 from jepsen_like.task_group import OrderedTaskGroup
 from replication.errors import invariant
-from streamlog.client.errors import ClientError, from_transport, from_wire
+from streamlog.client.errors import ClientError, error_from_proto, error_from_transport
 from streamlog.client.transport import TransportChannel, TransportError, TransportStream
 from streamlog.model.batch import CODEC_NONE, CODEC_SHIFT, FORMAT_VERSION, payload_crc32c
 from streamlog.model.errors import INVALID_ARGUMENT, UNAVAILABLE, Reason
@@ -122,7 +122,7 @@ class Visit:
         await stream.send(log_pb.ProduceRequest(entries=[entry]).SerializeToString())
         (result,) = log_pb.ProduceResponse.FromString(await _next(stream)).results
         if result.HasField("error"):
-            raise from_wire(result.error)
+            raise error_from_proto(result.error)
         return result.base_offset
 
     async def _publish(self, stream: TransportStream, number: int, value: bytes) -> int:
@@ -132,7 +132,7 @@ class Visit:
         )
         (result,) = record_pb.PublishResponse.FromString(await _next(stream)).results
         if result.HasField("error"):
-            raise from_wire(result.error)
+            raise error_from_proto(result.error)
         return result.offset
 
     async def _fetch(self) -> None:
@@ -185,7 +185,7 @@ class Visit:
         try:
             yield
         except TransportError as failure:
-            error = from_transport(failure, f"node {self.node}")
+            error = error_from_transport(failure, f"node {self.node}")
             self._failed(use, error)
             raise error from failure
         except ClientError as error:
@@ -210,7 +210,7 @@ async def _next(stream: TransportStream) -> bytes:
 def _fetched(message: bytes) -> list[int]:
     response = log_pb.FetchResponse.FromString(message)
     if response.HasField("error"):
-        raise from_wire(response.error)
+        raise error_from_proto(response.error)
     return [batch.base_offset + batch.last_offset_delta for batch in response.batches]
 
 

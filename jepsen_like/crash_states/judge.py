@@ -207,7 +207,7 @@ class _Life:
         assert identity is not None
         if promise.directory_id not in {None, identity.directory_id}:
             raise Violation("the directory has another identity")
-        if promise.running and not store.unclean_start:
+        if promise.running and not store.had_unclean_shutdown:
             raise Violation("an unclean stop passes for a clean one")
         found = await _look(store)
         groups: dict[GroupId, GroupPromise] = {}

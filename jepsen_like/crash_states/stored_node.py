@@ -40,7 +40,7 @@ from replication.types import (
     WriteSequence,
 )
 from streamlog.model.batch import HAS_PRODUCER, BatchDraft, draft_of_payload, payload_crc32c
-from streamlog.storage.entry_codec import BatchEntryCodec, topic_identity
+from streamlog.storage.entry_codec import BatchEntryCodec, topic_id_for_frames
 from streamlog.storage.group.group_log import GroupLog
 from streamlog.storage.identity import (
     DataDirectoryIdentity,
@@ -430,7 +430,7 @@ class StoredNode:
             return self._codec.control(creation, LeaderNoOp(), TIMESTAMP_MS)
         draft = draft_of_payload(
             self.rng.randbytes(size),
-            topic_id=topic_identity(creation),
+            topic_id=topic_id_for_frames(creation),
             partition=creation.partition,
             record_count=records,
             timestamp_ms=TIMESTAMP_MS,

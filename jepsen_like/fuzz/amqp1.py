@@ -140,7 +140,9 @@ def _store_and_deliver(rng: Random, data: bytes) -> None:
     envelope, body = to_envelope_and_body(data, sent := MessageSections(data), Address("", "q"), 0)
     envelope, body = decode_message(envelope.serialize_record(body))
     got = encode_message(envelope, body, 0)[0]
-    assert got[MessageSections(got).forwarded_sections_at :] == data[sent.forwarded_sections_at :]
+    assert (
+        got[MessageSections(got).consumer_sections_start :] == data[sent.consumer_sections_start :]
+    )
     damaged = replace(
         envelope, protocol_details=mutate_bytes(rng, envelope.protocol_details), is_dead_letter=True
     )

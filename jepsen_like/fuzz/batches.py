@@ -22,7 +22,11 @@ from replication.types import GroupCreation, GroupId, Membership, ReplicaId
 from replication.v1 import membership_pb2
 from streamlog.client import compiled
 from streamlog.client.consume.columns import decode_columns
-from streamlog.client.consume.decoding import codec_of, decode_records, decompress_records
+from streamlog.client.consume.decoding import (
+    compression_codec_of,
+    decode_records,
+    decompress_records,
+)
 from streamlog.client.errors import DataCorrupt
 from streamlog.model import batch as layout
 from streamlog.model import status_details
@@ -105,7 +109,9 @@ def _produced(loop: asyncio.AbstractEventLoop, rng: Random) -> str:
     plain = decompress_records(batch, "topic", _DECOMPRESSOR)
     subscribed = SubscribeResponse.FromString(plain)
     assert [field.name for field, _ in subscribed.ListFields()] == ["records"], batch
-    runs = RecordRunReader(batch.payload, codec_of(batch), len(plain), rng.randint(16, 400))
+    runs = RecordRunReader(
+        batch.payload, compression_codec_of(batch), len(plain), rng.randint(16, 400)
+    )
     assert (loop.run_until_complete(_joined(runs)), runs.records_read) == (
         plain,
         batch.record_count,

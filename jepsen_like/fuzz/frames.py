@@ -21,7 +21,7 @@ from replication.v1 import peer_service_mapping as mapping
 from replication.v1 import peer_service_pb2 as pb
 from streamlog.adapters.peers import frames as peer_frames
 from streamlog.adapters.peers.client_connection import ClientConnection
-from streamlog.adapters.peers.frames import FrameType, frame_header
+from streamlog.adapters.peers.frames import FrameType, encode_frame_header
 from streamlog.adapters.peers.protocol import PeerConnection
 from streamlog.adapters.peers.server import PeerPortListener, ServerConnection
 from streamlog.adapters.peers.trust import PeerTrust
@@ -105,13 +105,15 @@ def _connection(loop: asyncio.AbstractEventLoop, ends: _Ends, rng: Random) -> st
     """Check that the same messages arrive however the bytes are split into chunks."""
     end = rng.choice(("server", "client"))
     sent = [rng.randbytes(rng.choice((0, 1, 20, 20, _MESSAGE_BYTES_MAX))) for _ in range(3)]
-    parts = [part for each in sent for part in (frame_header(FrameType.MESSAGE, len(each)), each)]
+    parts = [
+        part for each in sent for part in (encode_frame_header(FrameType.MESSAGE, len(each)), each)
+    ]
     if end == "server":
-        preface = peer_frames.client_preface(1, _METHOD)
-        parts = [preface, *parts, frame_header(FrameType.HALF_CLOSE, 0)]
+        preface = peer_frames.encode_client_preface(1, _METHOD)
+        parts = [preface, *parts, encode_frame_header(FrameType.HALF_CLOSE, 0)]
     else:
         status = rng.choice((None, CallFailed(StatusCode.ABORTED, "é" * 4, b"details")))
-        parts = [peer_frames.SERVER_PREFACE, *parts, peer_frames.end_frame(status)]
+        parts = [peer_frames.SERVER_PREFACE, *parts, peer_frames.encode_end_frame(status)]
     sound, at = b"".join(parts), rng.randrange(len(parts))
     parts[at] = mutate_bytes(rng, parts[at]) if rng.random() < 0.8 else parts[-1] + parts[at]
     data = b"".join(parts)
@@ -126,9 +128,9 @@ def _connection(loop: asyncio.AbstractEventLoop, ends: _Ends, rng: Random) -> st
 
 def _control_request(data: bytes) -> tuple[object, bytes]:
     request, again = wire.parse(pb.ControlRequest(), data), pb.ControlRequest()
-    messages: list[Any] = wire.read_control(request)
+    messages: list[Any] = wire.read_control_request(request)
     for each in messages:
-        wire.add_control(again, *each)
+        wire.add_to_control_request(again, *each)
     news = [mapping.announcement_from_proto(each) for each in request.announcements]
     again.announcements.extend(map(mapping.announcement_to_proto, news))
     heartbeat = mapping.heartbeat_from_proto(request.heartbeat)
@@ -147,7 +149,9 @@ def _control_response(data: bytes) -> tuple[object, bytes]:
 
 
 def _append_request(data: bytes) -> tuple[object, bytes]:
-    appends = [wire.read_append(each) for each in wire.parse(pb.AppendRequest(), data).appends]
+    appends = [
+        wire.read_append_entries(each) for each in wire.parse(pb.AppendRequest(), data).appends
+    ]
     return appends, wire.encode_append_request(appends)
 
 

@@ -107,7 +107,7 @@ def _check(rng: Random) -> str:
 def _decode(first: int, fields: bytes, version: int) -> None:
     if (kind := first >> 4) == packets.CONNECT:
         reader = MqttPacketReader(fields)
-        requests.read_connect(reader, requests.read_version(reader)[0])
+        requests.read_connect(reader, requests.read_protocol_version(reader)[0])
     elif kind == packets.PUBLISH:
         topic, _, data, _ = requests.split_publish(first & 15, fields, version)
         given = MqttPacketReader(data).read_properties(kind) if data else {}
@@ -120,8 +120,12 @@ def _decode(first: int, fields: bytes, version: int) -> None:
             k: v for k, v in given.items() if k not in _NOT_FORWARDED
         }
     elif kind == packets.DISCONNECT:
-        requests.decode_reason(kind, fields, version)
+        requests.decode_reason_and_properties(kind, fields, version)
     else:
         requests.decode_packet_id(fields)
-        decode = requests.decode_reason if kind <= packets.PUBCOMP else requests.decode_filters
+        decode = (
+            requests.decode_reason_and_properties
+            if kind <= packets.PUBCOMP
+            else requests.decode_filters
+        )
         decode(kind, fields[2:], version)

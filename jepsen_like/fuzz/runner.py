@@ -23,7 +23,7 @@ from pathlib import Path
 from random import Random
 from typing import Final
 
-from replication.types import shared_replica
+from replication.types import interned_replica
 
 FAILURES_MAX: Final = 5
 """The number of failures after which a run ends."""
@@ -151,7 +151,7 @@ def _feed(target: Target, seeds: range, until: float, progress: _Progress) -> No
 
 def _retained() -> tuple[int, int]:
     """Return the allocated blocks and resident MiB, without garbage and glibc's free memory."""
-    shared_replica.cache_clear()  # This cache is bounded, but large enough to look like a leak.
+    interned_replica.cache_clear()  # This cache is bounded, but large enough to look like a leak.
     gc.collect()
     if trim := getattr(ctypes.CDLL(None), "malloc_trim", None):
         trim(0)

@@ -25,7 +25,7 @@ from jepsen_like.checkers import check
 from jepsen_like.checkers.history import to_json_lines
 from jepsen_like.checkers.recording import Recording
 from streamlog.client import Security
-from streamlog.client.connections.real_environment import environment_of
+from streamlog.client.connections.real_environment import build_environment
 from streamlog.client.transport import Environment
 from streamlog.model.command_failure import CommandFailed
 from streamlog.tools.certs import directory as certs
@@ -104,7 +104,9 @@ class Storm:
         return load.defects
 
     def _log_in(self, credential: Credential) -> Environment:
-        return environment_of("", replace(credential.security, ca_file=self.cluster.ca_file), None)
+        return build_environment(
+            "", replace(credential.security, ca_file=self.cluster.ca_file), None
+        )
 
     def _round(self) -> list[str]:
         steps, rotation = [*FAULTS, *ROTATION], iter(ROTATION)

@@ -15,30 +15,33 @@ class ReplicationMemoryBudget:
     """
 
     def __init__(self, uncommitted_max: int, unsynced_max: int) -> None:
-        self.uncommitted_max = uncommitted_max
-        self.unsynced_max = unsynced_max
+        self.uncommitted_bytes_max = uncommitted_max
+        self.unsynced_bytes_max = unsynced_max
         self.uncommitted_bytes = 0
         self.unsynced_bytes = 0
         self._room_available = asyncio.Event()
         self._room_available.set()
 
-    def check_proposal(self, size_bytes: int) -> None:
+    def check_room_for_proposal(self, size_bytes: int) -> None:
         """Raise Overloaded if the node holds too many uncommitted bytes for this proposal."""
-        if self.uncommitted_bytes and self.uncommitted_bytes + size_bytes > self.uncommitted_max:
+        if (
+            self.uncommitted_bytes
+            and self.uncommitted_bytes + size_bytes > self.uncommitted_bytes_max
+        ):
             raise Overloaded(
-                "the node's uncommitted bytes", self.uncommitted_bytes, self.uncommitted_max
+                "the node's uncommitted bytes", self.uncommitted_bytes, self.uncommitted_bytes_max
             )
 
     def add_unsynced_bytes(self, size_bytes: int) -> None:
         """Count bytes that were received from a leader and appended."""
         self.unsynced_bytes += size_bytes
-        if self.unsynced_bytes > self.unsynced_max:
+        if self.unsynced_bytes > self.unsynced_bytes_max:
             self._room_available.clear()
 
     def release_unsynced_bytes(self, size_bytes: int) -> None:
         """Stop counting received bytes, because they were fsynced or their Raft group has stopped."""
         self.unsynced_bytes -= size_bytes
-        if self.unsynced_bytes <= self.unsynced_max:
+        if self.unsynced_bytes <= self.unsynced_bytes_max:
             self._room_available.set()
 
     @property

@@ -13,9 +13,9 @@ from replication.multiraft.copy_rate import CopyRateLimiter
 from replication.multiraft.counters import ReplicationCounters
 from replication.multiraft.elections import ElectionSchedule
 from replication.multiraft.liveness import FailureDetector
-from replication.multiraft.lost_leaderships import LostLeaderships
+from replication.multiraft.lost_leaderships import LostLeadershipReporter
 from replication.multiraft.outstanding_writes import OutstandingWrites
-from replication.multiraft.rounds import GroupRoundTimer
+from replication.multiraft.rounds import SharedGroupTimer
 from replication.multiraft.settings import ReplicationSettings
 from replication.ports import Clock, Random
 from replication.raft.effects import Role
@@ -44,13 +44,13 @@ class NodeContext:
     peers: PeerConnections
     liveness: FailureDetector
     elections: ElectionSchedule
-    commit_rounds: GroupRoundTimer
-    data_commit_rounds: GroupRoundTimer
-    retry_rounds: GroupRoundTimer
+    commit_rounds: SharedGroupTimer
+    data_commit_rounds: SharedGroupTimer
+    retry_rounds: SharedGroupTimer
     budget: ReplicationMemoryBudget
     outstanding_writes: OutstandingWrites
     counters: ReplicationCounters
-    lost_leaderships: LostLeaderships
+    lost_leaderships: LostLeadershipReporter
     log_read_slots: asyncio.Semaphore
     copy_rate: CopyRateLimiter
     announce: Callable[[Announcement], None]

@@ -26,7 +26,7 @@ class CopyRateLimiter:
         """Create the limiter. `bytes_per_second` is called at each use, and 0 means no limit."""
         self._clock = clock
         self._bytes_per_second = bytes_per_second
-        self._free_at_ms = 0.0
+        self._next_send_at_ms = 0.0
         self.copied_bytes = 0
         """The total number of bytes copied since the node started."""
 
@@ -37,7 +37,7 @@ class CopyRateLimiter:
         if not rate:
             return
         now_ms = self._clock.monotonic_ms()
-        due_ms = max(self._free_at_ms, now_ms - _BURST_MS)
-        self._free_at_ms = due_ms + 1_000 * size_bytes / rate
+        due_ms = max(self._next_send_at_ms, now_ms - _BURST_MS)
+        self._next_send_at_ms = due_ms + 1_000 * size_bytes / rate
         if due_ms > now_ms:
             await asyncio.sleep((due_ms - now_ms) / 1_000)

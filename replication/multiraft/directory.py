@@ -25,8 +25,8 @@ DeletedGroups = Callable[[Iterable[GroupId]], list[GroupId]]
 """A function that takes Raft group ids, and returns the ids of the groups known to be deleted."""
 
 
-def decode_feed(data: bytes) -> list[Announcement]:
-    """Decode the leader announcements that another node's `LeaderDirectory.read_feed` returned.
+def decode_leader_changes(data: bytes) -> list[Announcement]:
+    """Decode the leader announcements that another node's `LeaderDirectory.read_leader_changes` returned.
 
     Raises ProtocolError.
     """
@@ -46,9 +46,9 @@ class LeaderDirectory:
         self._groups_max = groups_max
         self._select_deleted_groups = deleted
         self._leaders: dict[GroupId, KnownLeader] = {}
-        self._feed = bytearray()
+        self._change_feed = bytearray()
         self._feed_start = self._feed_end = 0
-        self._compact_at = FEED_SLACK
+        self._compact_at_position = FEED_SLACK
 
     def record_announcement(self, announcement: Announcement) -> None:
         """Record a group's announced leader, unless a leader of the same or a later term is known."""
@@ -60,19 +60,23 @@ class LeaderDirectory:
         elif len(self._leaders) >= self._groups_max:
             del self._leaders[next(iter(self._leaders))]
         self._leaders[announcement.group_id] = KnownLeader(announcement.term, announcement.leader)
-        self._feed += FEED_ENTRY.pack(announcement.group_id, announcement.term, announcement.leader)
+        self._change_feed += FEED_ENTRY.pack(
+            announcement.group_id, announcement.term, announcement.leader
+        )
         self._feed_end += 1
-        if self._feed_end >= self._compact_at:
+        if self._feed_end >= self._compact_at_position:
             self._compact_feed()
 
     def find_leader(self, group_id: GroupId) -> KnownLeader | None:
         """Return the group's most recently announced leader, or None."""
         return self._leaders.get(group_id)
 
-    def read_feed(self, position: int, entries_max: int) -> tuple[bytes, int]:
+    def read_leader_changes(self, position: int, entries_max: int) -> tuple[bytes, int]:
         """Return the encoded leader changes from number `position` on, and the next position to read."""
         first = max(0, position - self._feed_start)
-        data = bytes(self._feed[first * FEED_ENTRY.size : (first + entries_max) * FEED_ENTRY.size])
+        data = bytes(
+            self._change_feed[first * FEED_ENTRY.size : (first + entries_max) * FEED_ENTRY.size]
+        )
         return data, self._feed_start + first + len(data) // FEED_ENTRY.size
 
     def _compact_feed(self) -> None:
@@ -83,9 +87,9 @@ class LeaderDirectory:
         """
         for group_id in self._select_deleted_groups(self._leaders):
             del self._leaders[group_id]
-        self._feed = bytearray().join(
+        self._change_feed = bytearray().join(
             FEED_ENTRY.pack(group_id, known.term, known.node_id)
             for group_id, known in self._leaders.items()
         )
         self._feed_start = self._feed_end - len(self._leaders)
-        self._compact_at = self._feed_end + len(self._leaders) + FEED_SLACK
+        self._compact_at_position = self._feed_end + len(self._leaders) + FEED_SLACK

@@ -37,7 +37,7 @@ class ElectionSchedule:
         self._heap_deadlines_ms: dict[GroupId, float] = {}
         self._heap: list[tuple[float, GroupId]] = []
         self._timer: asyncio.TimerHandle | None = None
-        self._timer_at = 0.0
+        self._timer_at_ms = 0.0
         self._stopped = False
 
     def __len__(self) -> int:
@@ -76,12 +76,12 @@ class ElectionSchedule:
 
     def _arm_timer(self, at_ms: float) -> None:
         if self._timer is not None:
-            if self._timer_at <= at_ms:
+            if self._timer_at_ms <= at_ms:
                 return
             self._timer.cancel()
         # uvloop rounds to milliseconds: less than one would spin until the deadline.
         delay_s = max(1.0, at_ms - self._clock.monotonic_ms()) / 1_000
-        self._timer_at = at_ms
+        self._timer_at_ms = at_ms
         self._timer = asyncio.get_running_loop().call_later(delay_s, self._start_due_elections)
 
     def _start_due_elections(self) -> None:

@@ -49,29 +49,29 @@ class EntrySender:
 
     Invariants:
     - `_awaited_responses` holds the peers that owe a response.
-    - `_accepting_peers` holds the peers whose last response was a success. Appends to those peers are
+    - `_pipelined_peers` holds the peers whose last response was a success. Appends to those peers are
       pipelined, so they get a longer timeout.
     - `_deferred_sends` holds the sends that wait for the next event loop iteration or for queue space.
     """
 
     __slots__ = (
-        "_accepting_peers",
         "_awaited_responses",
         "_deferred_sends",
         "_group",
         "_has_appended",
+        "_pipelined_peers",
         "_recent_entries",
-        "is_gathering",
+        "is_batching_sends",
     )
 
     def __init__(self, group: DrivenReplica) -> None:
         self._group = group
         self._awaited_responses: dict[ReplicaId, _AwaitedResponse] = {}
-        self._accepting_peers: dict[ReplicaId, None] = {}
+        self._pipelined_peers: dict[ReplicaId, None] = {}
         self._deferred_sends: dict[ReplicaId, SendEntries] = {}
         self._recent_entries: list[tuple[Position, Position, int]] = []
         self._has_appended = False
-        self.is_gathering = False
+        self.is_batching_sends = False
         """While this is set, sends wait for the next loop iteration, so that entries share a message."""
 
     def record_appended(self, entry: EntryMeta) -> None:
@@ -83,7 +83,7 @@ class EntrySender:
         del self._recent_entries[:-_RECENT_ENTRIES]
         self._has_appended = True
 
-    def take_appended_flag(self) -> bool:
+    def has_appended_since_last_call(self) -> bool:
         """Return whether this replica has appended entries as leader since the previous call."""
         has_appended = self._has_appended
         self._has_appended = False
@@ -92,7 +92,7 @@ class EntrySender:
     def reset(self) -> None:
         """Clear all state when leadership begins or ends."""
         self._awaited_responses.clear()
-        self._accepting_peers.clear()
+        self._pipelined_peers.clear()
         self._deferred_sends.clear()
         self._recent_entries.clear()
 
@@ -100,7 +100,7 @@ class EntrySender:
 
     def idle_peers(self) -> tuple[ReplicaId, ...]:
         """Return the peers that have acknowledged everything sent to them, and can be sent more now."""
-        if self.is_gathering:
+        if self.is_batching_sends:
             return ()
         group = self._group
         awaited = self._awaited_responses
@@ -108,7 +108,7 @@ class EntrySender:
         return tuple(
             [
                 peer
-                for peer in self._accepting_peers
+                for peer in self._pipelined_peers
                 if peer not in awaited and takes_entries(group.node_of(peer))
             ]
         )
@@ -135,7 +135,7 @@ class EntrySender:
 
         The Raft core requests no further send to that peer until this one is done.
         """
-        if effect.to in self._awaited_responses or self.is_gathering:
+        if effect.to in self._awaited_responses or self.is_batching_sends:
             self._deferred_sends[effect.to] = effect
             asyncio.get_running_loop().call_soon(
                 self._resume_deferred_send, effect, self._group.term
@@ -148,7 +148,7 @@ class EntrySender:
         node_id = group.node_of(effect.to)
         peers = group.node.peers
         if node_id is None or not peers.is_append_stream_up(node_id):
-            self._postpone_to_retry_round(effect)
+            self._defer_send_to_retry_timer(effect)
         elif not peers.has_room(node_id):
             term = group.term
             self._deferred_sends[effect.to] = effect
@@ -163,7 +163,7 @@ class EntrySender:
             awaited.lost = True
         self._group.node.peers.send(node_id, self._group.group_id, message)
 
-    def _postpone_to_retry_round(self, effect: SendEntries) -> None:
+    def _defer_send_to_retry_timer(self, effect: SendEntries) -> None:
         """Report that nothing could be sent to the peer, and leave the send to the retry timer.
 
         Either the peer is unreachable, or the entries that it needs are damaged here and are being
@@ -190,7 +190,7 @@ class EntrySender:
             self._report_log_trimmed(effect)
             return
         except LogCorrupt:
-            self._postpone_to_retry_round(effect)
+            self._defer_send_to_retry_timer(effect)
             return
         if frames is None:
             group.node.tasks.start(
@@ -222,7 +222,7 @@ class EntrySender:
                 self._report_log_trimmed(effect)
         except LogCorrupt:
             if group.is_leader_in(term):
-                self._postpone_to_retry_round(effect)
+                self._defer_send_to_retry_timer(effect)
         else:
             if group.is_leader_in(term):
                 self._send_frames(effect, node_id, frames)
@@ -287,9 +287,9 @@ class EntrySender:
         """
         awaited = self._awaited_responses.get(response.sender)
         if not response.accepted:
-            self._accepting_peers.pop(response.sender, None)
+            self._pipelined_peers.pop(response.sender, None)
         else:
-            self._accepting_peers[response.sender] = None
+            self._pipelined_peers[response.sender] = None
         if awaited is None or awaited.lost:
             return
         if response.accepted and response.match_end >= awaited.end:
@@ -336,7 +336,7 @@ class EntrySender:
                 continue
             again = True
             patience_ms = settings.retry_interval_ms
-            if peer in self._accepting_peers:
+            if peer in self._pipelined_peers:
                 patience_ms = max(2 * settings.election_timeout_ms, patience_ms)
             if now_ms - awaited.since_ms >= patience_ms:
                 self._treat_messages_as_lost(peer)
@@ -346,6 +346,6 @@ class EntrySender:
         """Forget the peer's unanswered messages, and make the core probe the peer again."""
         self._awaited_responses.pop(peer, None)
         self._deferred_sends.pop(peer, None)
-        self._accepting_peers.pop(peer, None)
+        self._pipelined_peers.pop(peer, None)
         if self._group.role is Role.LEADER:
             self._group.step(PeerDisconnected(peer))

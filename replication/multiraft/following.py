@@ -30,15 +30,15 @@ class ElectionTimer:
     """Decides when one replica starts an election, by setting and cancelling its election deadline.
 
     Invariant: while the heartbeats of the leader's node cover this group in the replica's term,
-    `_followed_node` is that node and the replica has no deadline. Otherwise `_followed_node` is None.
+    `_heartbeating_leader_node` is that node and the replica has no deadline. Otherwise `_heartbeating_leader_node` is None.
     """
 
-    __slots__ = ("_followed_node", "_group", "_last_contact_ms", "_term")
+    __slots__ = ("_group", "_heartbeat_term", "_heartbeating_leader_node", "_last_contact_ms")
 
     def __init__(self, group: DrivenReplica) -> None:
         self._group = group
-        self._followed_node: NodeId | None = None
-        self._term = Term(0)
+        self._heartbeating_leader_node: NodeId | None = None
+        self._heartbeat_term = Term(0)
         self._last_contact_ms = float("-inf")
 
     # -- queries -------------------------------------------------------------------------------
@@ -46,8 +46,8 @@ class ElectionTimer:
     def is_leader_live(self) -> bool:
         """Return whether this replica's leader was in contact within the election timeout."""
         group = self._group
-        if self._followed_node is not None and group.node.liveness.has_recent_heartbeat(
-            self._followed_node
+        if self._heartbeating_leader_node is not None and group.node.liveness.has_recent_heartbeat(
+            self._heartbeating_leader_node
         ):
             return True
         if group.leader_replica is None or group.role is not Role.FOLLOWER:
@@ -64,25 +64,28 @@ class ElectionTimer:
 
     def on_became_voter(self) -> None:
         """Set a new voter's election deadline, unless it has one or gets its leader's heartbeats."""
-        if self._followed_node is None and self._group.group_id not in self._group.node.elections:
+        if (
+            self._heartbeating_leader_node is None
+            and self._group.group_id not in self._group.node.elections
+        ):
             self._set_deadline(1.0, 1.5)
 
     def on_role_changed(self) -> None:
         """Update the deadline after a change of the role, the term or the leader."""
         group = self._group
-        if self._followed_node is not None and not (
+        if self._heartbeating_leader_node is not None and not (
             group.role is Role.FOLLOWER
-            and group.term == self._term
-            and group.leader == self._followed_node
+            and group.term == self._heartbeat_term
+            and group.leader == self._heartbeating_leader_node
         ):
-            self._unfollow()
+            self._stop_relying_on_heartbeats()
         if group.role is Role.LEADER:
             group.node.elections.cancel(group.group_id)
         elif group.role is not Role.FOLLOWER:
             self._set_deadline(0.4, 0.8)
         elif group.leader_replica is None:
             self._set_deadline(0.5, 1.0)
-        elif self._followed_node is None:
+        elif self._heartbeating_leader_node is None:
             self._last_contact_ms = group.node.clock.monotonic_ms()
             self._set_deadline(1.0, 1.5)
 
@@ -108,7 +111,7 @@ class ElectionTimer:
             or group.leader_replica != led.leader
         ):
             return False
-        self._followed_node, self._term = node_id, led.term
+        self._heartbeating_leader_node, self._heartbeat_term = node_id, led.term
         group.node.elections.cancel(group.group_id)
         return True
 
@@ -117,7 +120,7 @@ class ElectionTimer:
 
         This does nothing while the replica relies on the heartbeats of the leader's node instead.
         """
-        if self._followed_node is not None:
+        if self._heartbeating_leader_node is not None:
             return
         group = self._group
         if message.sender == group.leader_replica and message.term == group.term:
@@ -130,7 +133,7 @@ class ElectionTimer:
 
         The failure detector has already forgotten which groups that node led.
         """
-        self._followed_node = None
+        self._heartbeating_leader_node = None
         self._last_contact_ms = float("-inf")
         self._set_deadline(0.05, 0.15, self._campaign_rank(self._group.leader_replica))
 
@@ -138,20 +141,20 @@ class ElectionTimer:
         """Schedule an election, because the leader's node reports that it no longer leads the
         group.
         """
-        self._followed_node = None
+        self._heartbeating_leader_node = None
         self._set_deadline(0.5, 1.0)
 
     def stop(self) -> None:
         """Stop following the leader, and cancel the deadline."""
-        if self._followed_node is not None:
-            self._unfollow()
+        if self._heartbeating_leader_node is not None:
+            self._stop_relying_on_heartbeats()
         self._group.node.elections.cancel(self._group.group_id)
 
     # -- internals -----------------------------------------------------------------------------
 
-    def _unfollow(self) -> None:
-        node_id = self._followed_node
-        self._followed_node = None
+    def _stop_relying_on_heartbeats(self) -> None:
+        node_id = self._heartbeating_leader_node
+        self._heartbeating_leader_node = None
         if node_id is not None:
             self._group.node.liveness.stop_following(self._group.group_id, node_id)
 

@@ -36,11 +36,11 @@ def plan_recovery(
         startup_wait_ms: How much longer this node must run before it knows which nodes are live. It is 0
             or less if the node has run long enough.
     """
-    reason = _log_refusal(group, survivors)
+    reason = _why_log_is_unusable(group, survivors)
     if reason is not None:
         raise RecoveryRefused(group.group_id, reason)
     end = group.core.end
-    reason = _liveness_refusal(group, lost, live_nodes, startup_wait_ms)
+    reason = _why_majority_may_be_alive(group, lost, live_nodes, startup_wait_ms)
     if reason is not None:
         raise RecoveryRefused(group.group_id, reason, end)
     leader_term, leader_commit_end = group.last_leader_commit or (group.term, Position(0))
@@ -58,7 +58,7 @@ def plan_recovery(
     )
 
 
-def _log_refusal(group: RaftGroup, survivors: Sequence[ReplicaId]) -> str | None:
+def _why_log_is_unusable(group: RaftGroup, survivors: Sequence[ReplicaId]) -> str | None:
     """Return why the group cannot continue from the local log, or None if it can."""
     if group.failed is not None:
         return f"its replica stopped: {group.failed}"
@@ -67,7 +67,7 @@ def _log_refusal(group: RaftGroup, survivors: Sequence[ReplicaId]) -> str | None
     return group.core.forced_recovery_refusal(survivors)
 
 
-def _liveness_refusal(
+def _why_majority_may_be_alive(
     group: RaftGroup,
     lost: Container[ReplicaId],
     live_nodes: Container[NodeId],

@@ -28,7 +28,7 @@ from replication.log import EntryDraft, ReplicaLog
 from replication.multiraft.context import NodeContext
 from replication.multiraft.following import ElectionTimer
 from replication.multiraft.proposals import PendingProposals
-from replication.multiraft.read_rounds import ReadRounds
+from replication.multiraft.read_rounds import ReadIndexRounds
 from replication.multiraft.replica_driver import ReplicaDriver
 from replication.multiraft.requests import PendingGroupRequests
 from replication.raft.effects import AppendProposal, MembershipChanged, Role, RoleChanged
@@ -70,8 +70,8 @@ class RaftGroup(ReplicaDriver):
 
     def __init__(self, log: ReplicaLog, node: NodeContext) -> None:
         self._proposals = PendingProposals()
-        self._reads = ReadRounds(self._begin_read)
-        self._requests = PendingGroupRequests()
+        self._read_rounds = ReadIndexRounds(self._begin_read)
+        self._pending_requests = PendingGroupRequests()
         self._last_proposal_token = 0
         self._appended_proposal: Proposal | None = None
         self._snapshot_source: SnapshotSource | None = None
@@ -103,7 +103,7 @@ class RaftGroup(ReplicaDriver):
     # -- proposals -----------------------------------------------------------------------------
 
     def propose(self, *drafts: EntryDraft) -> Proposal:
-        self._check_leading()
+        self._check_accepts_proposals()
         span = size_bytes = 0
         for draft in drafts:
             span += draft.span
@@ -112,18 +112,18 @@ class RaftGroup(ReplicaDriver):
         limit = self.node.settings.group_uncommitted_bytes_max
         if waiting and waiting + size_bytes > limit:
             raise Overloaded(f"uncommitted bytes of group {self.group_id}", waiting, limit)
-        self.node.budget.check_proposal(size_bytes)
+        self.node.budget.check_room_for_proposal(size_bytes)
         self.log.check_room(size_bytes)
         base = self.log.end.end
         return self._propose(drafts, self.creation.batch_end(base, span) - base, size_bytes, False)
 
     def propose_control(self, draft: EntryDraft, *, gather: bool = False) -> Proposal:
-        self._check_leading()
-        self.sender.is_gathering = gather
+        self._check_accepts_proposals()
+        self.sender.is_batching_sends = gather
         try:
             return self._propose((draft,), 1, draft.size_bytes, True)
         finally:
-            self.sender.is_gathering = False
+            self.sender.is_batching_sends = False
 
     def _propose(
         self, drafts: tuple[EntryDraft, ...], positions: int, size_bytes: int, is_control: bool
@@ -131,8 +131,8 @@ class RaftGroup(ReplicaDriver):
         if self._stepping:
             raise_violation("a proposal within a step", group_id=self.group_id)
         self._last_proposal_token += 1
-        self._drafts = drafts
-        self._is_control_draft = is_control
+        self._proposed_entries = drafts
+        self._is_control_proposal = is_control
         self.step(
             Propose(self._last_proposal_token, positions, size_bytes, self.sender.idle_peers())
         )
@@ -142,7 +142,7 @@ class RaftGroup(ReplicaDriver):
             raise self._failure_error() or self._not_leader_error()
         return appended
 
-    def _check_leading(self) -> None:
+    def _check_accepts_proposals(self) -> None:
         """Raise NotLeader or StorageFailed unless this replica accepts proposals."""
         failure = self._failure_error()
         if failure is not None:
@@ -180,31 +180,31 @@ class RaftGroup(ReplicaDriver):
             raise failure
         if self.role is not Role.LEADER:
             raise self._not_leader_error()
-        return self._reads.join_next_round()
+        return self._read_rounds.join_next_round()
 
     def _begin_read(self, context: int) -> None:
         self.node.retry_rounds.add(self.group_id)
         self.step(ReadRequested(context))
 
     def _on_read_ready(self, context: int, commit_end: Position) -> None:
-        self._reads.complete_round(context, commit_end)
+        self._read_rounds.complete_round(context, commit_end)
 
     def _on_read_refused(self, context: int) -> None:
-        self._reads.fail_round(context, self._not_leader_error())
+        self._read_rounds.fail_round(context, self._not_leader_error())
 
     # -- transfer, membership, log start -------------------------------------------------------
 
     async def transfer_leadership(self, to: NodeId) -> None:
         """Transfer leadership to the voter on node `to`. Raises LeadershipTransferFailed."""
-        self._check_leading()
+        self._check_accepts_proposals()
         if to == self.node.node_id:
             return
         target = next((v.replica_id for v in self.membership.voters if v.node_id == to), None)
-        if target is None or self._requests.is_transferring:
+        if target is None or self._pending_requests.is_transferring:
             reason = "it has no voting replica" if target is None else "a transfer is under way"
             raise LeadershipTransferFailed(self.group_id, to, reason)
         term = self.term
-        done = self._requests.begin_transfer()
+        done = self._pending_requests.begin_transfer()
         self.step(TransferLeadership(target))
         try:
             async with asyncio.timeout(self.node.settings.election_timeout_ms / 1_000):
@@ -214,7 +214,7 @@ class RaftGroup(ReplicaDriver):
                 self.group_id, to, "it did not take over within the election timeout"
             ) from None
         finally:
-            self._requests.end_transfer()
+            self._pending_requests.forget_transfer()
             if self.is_leader_in(term):
                 self.step(TransferExpired())
 
@@ -231,15 +231,15 @@ class RaftGroup(ReplicaDriver):
         )
 
     async def change_membership(self, target: Membership) -> None:
-        self._check_leading()
+        self._check_accepts_proposals()
         if target.old_voters:
             raise MembershipChangeRefused(self.group_id, "the target must not be joint")
-        if self._requests.is_changing_membership:
+        if self._pending_requests.is_changing_membership:
             raise MembershipChangeRefused(self.group_id, "another change is under way")
         settled = self.core.membership_committed
         if settled and target == self.membership:
             return
-        done = self._requests.begin_membership_change(target)
+        done = self._pending_requests.begin_membership_change(target)
         self.step(ChangeMembership(target))
         await asyncio.shield(done)
 
@@ -249,7 +249,7 @@ class RaftGroup(ReplicaDriver):
         Return when this replica leads and has committed an entry of its term. The caller must first
         check with `forced_recovery` that the recovery is allowed.
         """
-        done = self._requests.add_leadership_waiter()
+        done = self._pending_requests.add_leadership_waiter()
         lost = self.log.lost
         durable = None
         self.step(ForceMembership(tuple(survivors)))
@@ -276,7 +276,7 @@ class RaftGroup(ReplicaDriver):
             self.step(LeaderAnnounced(term))
 
     def _on_leadership_established(self) -> None:
-        self._requests.complete_leadership_waiters()
+        self._pending_requests.complete_leadership_waiters()
 
     @property
     def start(self) -> Position:
@@ -288,7 +288,7 @@ class RaftGroup(ReplicaDriver):
         `start` is rounded down to the base of the entry that contains it, because a log must begin
         at an entry boundary. Raises OffsetOutOfRange if `start` is above the commit position.
         """
-        self._check_leading()
+        self._check_accepts_proposals()
         if start <= self.start:
             return
         if start > self.commit_end:
@@ -302,23 +302,25 @@ class RaftGroup(ReplicaDriver):
             raise self._not_leader_error()
         if start <= self.start:
             return
-        done = self._requests.begin_log_start_move(start)
+        done = self._pending_requests.begin_log_start_move(start)
         self.step(ProposeLogStart(start))
         await asyncio.shield(done)
 
     def _on_membership_changed(self, effect: MembershipChanged) -> None:
         if effect.committed:
-            self._requests.on_membership_committed(effect.membership)
+            self._pending_requests.on_membership_committed(effect.membership)
         if self.role is Role.LEADER:
             self._add_to_heartbeats()
         elif effect.membership.is_voter(self.replica_id):
             self.election_timer.on_became_voter()
 
     def _on_membership_change_rejected(self, reason: str) -> None:
-        self._requests.fail_membership_change(MembershipChangeRefused(self.group_id, reason))
+        self._pending_requests.fail_membership_change(
+            MembershipChangeRefused(self.group_id, reason)
+        )
 
     def _on_log_start_committed(self, start: Position) -> None:
-        self._requests.on_log_start_committed(start)
+        self._pending_requests.on_log_start_committed(start)
 
     # -- roles ---------------------------------------------------------------------------------
 
@@ -328,7 +330,7 @@ class RaftGroup(ReplicaDriver):
         self.role, self.term, self.leader_replica = effect.role, effect.term, effect.leader
         if was_leader:
             self.node.counters.leaderships_lost += 1
-            self._report_unplanned_loss(was_term)
+            self._report_lost_leadership(was_term)
             self._on_stepped_down(was_term)
         if effect.role is Role.LEADER:
             self.is_established_leader = False
@@ -337,14 +339,14 @@ class RaftGroup(ReplicaDriver):
             self._add_to_heartbeats()
             self.node.announce(Announcement(self.group_id, self.term, self.node.node_id))
         elif effect.leader is not None:
-            self._requests.complete_transfer()
+            self._pending_requests.complete_transfer()
         self.election_timer.on_role_changed()
         leader = self.leader
         self._queue_notification(
             lambda observer: observer.on_role_changed(effect.role, effect.term, leader)
         )
 
-    def _report_unplanned_loss(self, term: Term) -> None:
+    def _report_lost_leadership(self, term: Term) -> None:
         """Record, for a later warning, that this replica has unexpectedly lost its leadership.
 
         A requested transfer and the leader's removal do not count, nor does a leader that never
@@ -353,7 +355,7 @@ class RaftGroup(ReplicaDriver):
         node = self.node
         membership = self.membership
         is_replaced = self.term > term
-        is_handed_over = is_replaced and self._requests.is_transferring
+        is_handed_over = is_replaced and self._pending_requests.is_transferring
         if (
             not self.is_established_leader
             or is_handed_over
@@ -381,9 +383,9 @@ class RaftGroup(ReplicaDriver):
 
     def _fail_pending_operations(self, make_error: Callable[[], Exception]) -> None:
         self.node.budget.uncommitted_bytes -= self._proposals.fail(make_error)
-        self._requests.fail(make_error)
+        self._pending_requests.fail(make_error)
         failure = self._failure_error()
-        self._reads.fail_all(lambda: failure or self._not_leader_error())
+        self._read_rounds.fail_all(lambda: failure or self._not_leader_error())
 
     def _add_to_heartbeats(self) -> None:
         """Add this group, which this node leads, to the heartbeats sent to its members' nodes."""
@@ -417,7 +419,7 @@ class RaftGroup(ReplicaDriver):
 
     def receive(self, node_id: NodeId, message: Message) -> None:
         """Handle a Raft message from another node, except AppendEntries (see `receive_append`)."""
-        if message.to != self.replica_id or not self.accepts_from(message.sender, node_id):
+        if message.to != self.replica_id or not self.accepts_message_from(message.sender, node_id):
             return
         if self.is_installing and isinstance(message, TimeoutNow):
             return
@@ -439,7 +441,7 @@ class RaftGroup(ReplicaDriver):
         if (
             self.failed is not None
             or message.to != self.replica_id
-            or not self.accepts_from(message.sender, node_id)
+            or not self.accepts_message_from(message.sender, node_id)
         ):
             return True
         if message.term >= self.term:
@@ -474,11 +476,11 @@ class RaftGroup(ReplicaDriver):
         Return None if this replica follows that leader. Otherwise return the term with which the
         heartbeat response must reject the claim.
         """
-        if self.core.is_ignored(led.leader, led.term):
+        if self.core.ignores_sender(led.leader, led.term):
             return Term(0)
         if self.failed is not None or not led.leader:
             return self.term
-        if not self.accepts_from(led.leader, node_id) or led.term < self.term:
+        if not self.accepts_message_from(led.leader, node_id) or led.term < self.term:
             return self.term
         if self.role is Role.LEADER and led.term == self.term:
             return self.term
@@ -499,14 +501,14 @@ class RaftGroup(ReplicaDriver):
         self.step(ElectionTimeout())
         self.election_timer.on_campaign_started()
 
-    def flush_commit(self) -> None:
+    def send_commit_position(self) -> None:
         self.step(CommitFlush())
 
     def retry_unanswered(self, now_ms: float) -> bool:
         if self.role is not Role.LEADER or self.failed is not None:
             return False
-        self._reads.retry()
-        return self.sender.retry_unanswered(now_ms) or bool(self._reads)
+        self._read_rounds.retry()
+        return self.sender.retry_unanswered(now_ms) or bool(self._read_rounds)
 
     def on_log_installed(self) -> None:
         """Notify the Raft core and the observers that a snapshot install has replaced the log."""
@@ -547,9 +549,11 @@ class RaftGroup(ReplicaDriver):
         self.node.outstanding_writes.forget(self.group_id)
         failure = None if error is None else self._failure_error()
         self._fail_pending_operations(lambda: failure or LeadershipLost(self.group_id, term))
-        self._requests.fail_leadership_waiters(failure or LeadershipLost(self.group_id, term))
+        self._pending_requests.fail_leadership_waiters(
+            failure or LeadershipLost(self.group_id, term)
+        )
         self._queue_notification(
             lambda observer: observer.on_role_changed(Role.FOLLOWER, term, None)
         )
-        if not self._notifying:
+        if not self._is_notifying_observers:
             self._notify_observers()

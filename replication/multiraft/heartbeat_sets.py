@@ -26,10 +26,10 @@ _REMOVED_MAX = 4_096
 """The most removals that are kept for an unresponsive peer. Beyond that, it gets the whole set."""
 
 
-def hash_of_member(group_id: GroupId, term: Term) -> int:
+def hash_of_group_and_term(group_id: GroupId, term: Term) -> int:
     """Return a 64-bit hash of a Raft group and its term, using the finalizer of splitmix64.
 
-    `hash_of_set` adds these hashes up.
+    `hash_of_led_groups` adds these hashes up.
     """
     value = (group_id * 0x9E3779B97F4A7C15 + term * 0xD1B54A32D192ED03) & _MASK
     value = ((value ^ (value >> 30)) * 0xBF58476D1CE4E5B9) & _MASK
@@ -37,16 +37,16 @@ def hash_of_member(group_id: GroupId, term: Term) -> int:
     return value ^ (value >> 31)
 
 
-def hash_of_set(groups: Iterable[LedGroup]) -> int:
+def hash_of_led_groups(groups: Iterable[LedGroup]) -> int:
     """Return a hash of the groups and terms that a heartbeat covers, regardless of their order."""
-    return sum(hash_of_member(led.group_id, led.term) for led in groups) & _MASK
+    return sum(hash_of_group_and_term(led.group_id, led.term) for led in groups) & _MASK
 
 
 class SentHeartbeatSet:
     """The Raft groups that this node's heartbeats to one peer cover: those led here with a replica there.
 
     Invariants:
-    - `_hash` is the `hash_of_set` of the groups.
+    - `_hash` is the `hash_of_led_groups` of the groups.
     - `_version` increases with each change, and is 0 only until the first group is added.
     - `refused` holds only groups of the set.
     - `_changed_groups` has at most _REMOVED_MAX more groups than the set.
@@ -79,9 +79,9 @@ class SentHeartbeatSet:
         if known is not None:
             if known.term == term:
                 return
-            self._hash -= hash_of_member(group_id, known.term)
+            self._hash -= hash_of_group_and_term(group_id, known.term)
         self._groups[group_id] = LedGroup(group_id, term, leader)
-        self._hash = (self._hash + hash_of_member(group_id, term)) & _MASK
+        self._hash = (self._hash + hash_of_group_and_term(group_id, term)) & _MASK
         self._note_change(group_id)
 
     def remove(self, group_id: GroupId) -> None:
@@ -90,7 +90,7 @@ class SentHeartbeatSet:
         """
         known = self._groups.pop(group_id, None)
         if known is not None:
-            self._hash = (self._hash - hash_of_member(group_id, known.term)) & _MASK
+            self._hash = (self._hash - hash_of_group_and_term(group_id, known.term)) & _MASK
             self._note_change(group_id)
 
     def _note_change(self, group_id: GroupId) -> None:
@@ -163,10 +163,12 @@ class ReceivedHeartbeatSet:
         if heartbeat.groups is not None or not heartbeat.set_version:
             gone = [g for g in (*self.followed, *self.refused) if g not in changes]
             changes.update((g, LedGroup(g, NO_TERM)) for g in gone)
-        changes = {g: led for g, led in changes.items() if led != self._find(g)}
-        old = [led for led in map(self._find, changes) if led is not None]
+        changes = {g: led for g, led in changes.items() if led != self._find_group(g)}
+        old = [led for led in map(self._find_group, changes) if led is not None]
         new = [led for led in changes.values() if led.term]
-        if (self.set_hash - hash_of_set(old) + hash_of_set(new)) & _MASK != heartbeat.set_hash:
+        if (
+            self.set_hash - hash_of_led_groups(old) + hash_of_led_groups(new)
+        ) & _MASK != heartbeat.set_hash:
             return None
         self.boot_id = heartbeat.boot_id
         self.version = heartbeat.set_version
@@ -177,7 +179,7 @@ class ReceivedHeartbeatSet:
         self.refused.update((led.group_id, led) for led in new)
         return dropped
 
-    def _find(self, group_id: GroupId) -> LedGroup | None:
+    def _find_group(self, group_id: GroupId) -> LedGroup | None:
         return self.followed.get(group_id) or self.refused.get(group_id)
 
     def forget(self) -> list[GroupId]:
@@ -195,7 +197,7 @@ class ReceivedHeartbeatSet:
         self.refused.pop(led.group_id, None)
         self.followed[led.group_id] = led
 
-    def unfollow(self, group_id: GroupId) -> None:
+    def mark_not_followed(self, group_id: GroupId) -> None:
         """Record that the local replica of this group no longer accepts the peer as its leader."""
         led = self.followed.pop(group_id, None)
         if led is not None:

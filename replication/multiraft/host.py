@@ -7,7 +7,7 @@ This module only connects the following components and routes incoming messages 
 - `FailureDetector` sends heartbeats and tracks which nodes are live.
 - `ElectionSchedule` starts elections.
 - `RaftGroup` drives one replica.
-- `LostLeaderships` logs why leaderships have ended.
+- `LostLeadershipReporter` logs why leaderships have ended.
 - `InstallSender` and `InstallReceiver` perform snapshot installs.
 - `LeaderDirectory` tracks the leaders on other nodes.
 
@@ -36,18 +36,18 @@ from replication.multiraft.budget import ReplicationMemoryBudget
 from replication.multiraft.context import NodeContext
 from replication.multiraft.copy_rate import CopyRateLimiter
 from replication.multiraft.counters import ReplicationCounters
-from replication.multiraft.directory import DeletedGroups, LeaderDirectory, decode_feed
+from replication.multiraft.directory import DeletedGroups, LeaderDirectory, decode_leader_changes
 from replication.multiraft.elections import ElectionSchedule
 from replication.multiraft.forced_recovery import plan_recovery
 from replication.multiraft.group import RaftGroup
 from replication.multiraft.install_receiver import InstallReceiver
 from replication.multiraft.install_sender import InstallSender
 from replication.multiraft.liveness import FailureDetector
-from replication.multiraft.lost_leaderships import LostLeaderships
+from replication.multiraft.lost_leaderships import LostLeadershipReporter
 from replication.multiraft.mesh import NeighbourMesh
 from replication.multiraft.outstanding_writes import OutstandingWrites
 from replication.multiraft.reports import ClusterReportWriter
-from replication.multiraft.rounds import GroupRoundTimer
+from replication.multiraft.rounds import SharedGroupTimer
 from replication.multiraft.settings import ReplicationSettings
 from replication.ports import Network, Random, Service
 from replication.raft.effects import Role
@@ -138,7 +138,7 @@ class MultiRaft:
         self._clock = clock
         self._settings = settings
         self._on_failed = on_failed
-        self._on_claimed = on_claimed
+        self._on_membership_claim = on_claimed
         self._groups: dict[GroupId, RaftGroup] = {}
         self._creation_locks: dict[GroupId, asyncio.Lock] = {}
         self._peer_directory_ids: dict[NodeId, dict[GroupId, tuple[DirectoryId, ...]]] = {}
@@ -146,8 +146,8 @@ class MultiRaft:
         self._mesh = NeighbourMesh(
             identity.node_id, addresses, settings, may_report, configured_controllers
         )
-        self._reports = ClusterReportWriter(identity.boot_id, self._leader_directory)
-        self._refusals: dict[NodeId, str] = {}
+        self._report_writer = ClusterReportWriter(identity.boot_id, self._leader_directory)
+        self._handshake_refusals: dict[NodeId, str] = {}
         self._running = False
         self._started_ms = 0.0
         self._recovered_lsn = 0
@@ -167,7 +167,7 @@ class MultiRaft:
             on_failure=self._on_task_failed,
         )
         self._addresses = addresses
-        self._liveness = FailureDetector(
+        self._failure_detector = FailureDetector(
             boot_id=identity.boot_id,
             clock=clock,
             election_timeout_ms=settings.election_timeout_ms,
@@ -194,19 +194,19 @@ class MultiRaft:
             random=random,
             tasks=tasks,
             peers=self._peers,
-            liveness=self._liveness,
+            liveness=self._failure_detector,
             elections=ElectionSchedule(clock, settings.elections_per_second, self._on_election_due),
-            commit_rounds=GroupRoundTimer(settings.commit_flush_ms, self._flush_commit),
-            data_commit_rounds=GroupRoundTimer(
-                settings.data_commit_flush_ms / 2, self._flush_commit_if_idle
+            commit_rounds=SharedGroupTimer(settings.commit_flush_ms, self._send_commit_position),
+            data_commit_rounds=SharedGroupTimer(
+                settings.data_commit_flush_ms / 2, self._send_commit_position_if_idle
             ),
-            retry_rounds=GroupRoundTimer(settings.retry_interval_ms / 2, self._retry_unanswered),
+            retry_rounds=SharedGroupTimer(settings.retry_interval_ms / 2, self._retry_unanswered),
             budget=ReplicationMemoryBudget(
                 settings.node_uncommitted_bytes_max, settings.node_unsynced_bytes_max
             ),
             outstanding_writes=OutstandingWrites(),
             counters=ReplicationCounters(),
-            lost_leaderships=LostLeaderships(settings),
+            lost_leaderships=LostLeadershipReporter(settings),
             log_read_slots=asyncio.Semaphore(settings.log_reads_max),
             copy_rate=copy_rate,
             announce=self._announce_leader,
@@ -223,13 +223,13 @@ class MultiRaft:
         await self._store.start(self)
         self._recovered_lsn = self._store.durable_lsn
         self._running = True
-        self._liveness.set_neighbours(self.neighbours())
+        self._failure_detector.set_neighbours(self.neighbours())
         for group_id in sorted(self._store.logs):
             if group_id not in self._groups:
                 self._open_group(self._store.logs[group_id])
         self._started_ms = self._clock.monotonic_ms()
         self._peers.start()
-        self._liveness.start()
+        self._failure_detector.start()
 
     async def stop(self) -> None:
         self._running = False
@@ -329,13 +329,13 @@ class MultiRaft:
         return KnownLeader(group.term, leader)
 
     def live_nodes(self) -> frozenset[NodeId]:
-        return self._mesh.live_nodes(self._liveness.live_nodes())
+        return self._mesh.live_nodes(self._failure_detector.live_nodes())
 
     def neighbours(self) -> Sequence[NodeId]:
         return self._mesh.neighbours()
 
     def boot_id_of(self, node_id: NodeId) -> int:
-        return self._liveness.boot_id_of(node_id)
+        return self._failure_detector.boot_id_of(node_id)
 
     def journal_position_of(self, node_id: NodeId) -> PeerJournalPosition:
         return self._store.peer_journals.get(node_id, NO_JOURNAL_POSITION)
@@ -361,9 +361,9 @@ class MultiRaft:
         return self._node.budget
 
     @property
-    def oldest_write_ms(self) -> float:
+    def longest_write_wait_ms(self) -> float:
         """How long the oldest pending write has waited for the disk, or 0 if there is none."""
-        oldest_ms = self._node.outstanding_writes.oldest_ms()
+        oldest_ms = self._node.outstanding_writes.longest_wait_began_ms()
         return 0.0 if oldest_ms is None else max(0.0, self._clock.monotonic_ms() - oldest_ms)
 
     def peer_queues(self) -> Mapping[NodeId, PeerLinkStatus]:
@@ -373,7 +373,7 @@ class MultiRaft:
     @property
     def refusals(self) -> Mapping[NodeId, str]:
         """For each node with which a handshake was refused, by either side, the latest reason."""
-        return self._refusals
+        return self._handshake_refusals
 
     # -- groups --------------------------------------------------------------------------------
 
@@ -418,12 +418,12 @@ class MultiRaft:
 
     # These callbacks can still run for a group that has been removed.
 
-    def _flush_commit(self, group_id: GroupId) -> bool:
+    def _send_commit_position(self, group_id: GroupId) -> bool:
         if (group := self._groups.get(group_id)) is not None:
-            group.flush_commit()
+            group.send_commit_position()
         return False
 
-    def _flush_commit_if_idle(self, group_id: GroupId) -> bool:
+    def _send_commit_position_if_idle(self, group_id: GroupId) -> bool:
         """Send a group's commit position to its followers, unless the group has just appended entries.
 
         New entries carry the commit position anyway. Return True for such a busy group, so that the
@@ -431,7 +431,7 @@ class MultiRaft:
         """
         group = self._groups.get(group_id)
         return group is not None and (
-            group.sender.take_appended_flag() or self._flush_commit(group_id)
+            group.sender.has_appended_since_last_call() or self._send_commit_position(group_id)
         )
 
     def _retry_unanswered(self, group_id: GroupId) -> bool:
@@ -468,7 +468,7 @@ class MultiRaft:
             self._on_failed(failure)
 
     def _stop_groups(self, error: Exception | None) -> None:
-        self._liveness.stop()
+        self._failure_detector.stop()
         self._node.elections.stop()
         self._node.commit_rounds.stop()
         self._node.data_commit_rounds.stop()
@@ -534,16 +534,16 @@ class MultiRaft:
         if lateness_ms:
             self._node.outstanding_writes.discount_pause(lateness_ms)
         metadata = self._groups.get(METADATA_GROUP)
-        live_nodes = self._liveness.live_nodes()
+        live_nodes = self._failure_detector.live_nodes()
         self._mesh.update_neighbours(
             live_nodes, leads_metadata=metadata is not None and metadata.role is Role.LEADER
         )
-        if self._mesh.is_reporting:
-            self._reports.begin_interval([self._identity.node_id, *live_nodes])
+        if self._mesh.sends_cluster_reports:
+            self._report_writer.begin_heartbeat_interval([self._identity.node_id, *live_nodes])
         self._peers.refresh_links()
-        self._liveness.set_neighbours(self.neighbours())
+        self._failure_detector.set_neighbours(self.neighbours())
         self._clock.compare_clocks(self._addresses.nodes())
-        oldest_ms = self._node.outstanding_writes.oldest_ms()
+        oldest_ms = self._node.outstanding_writes.longest_wait_began_ms()
         stalled = oldest_ms is not None and now_ms - oldest_ms >= self._settings.election_timeout_ms
         if stalled != self._node.disk_stalled:
             self._node.disk_stalled = stalled
@@ -588,20 +588,22 @@ class MultiRaft:
             self._store.peer_journals[node_id] = PeerJournalPosition(
                 heartbeat.boot_id, heartbeat.durable_lsn
             )
-        answer = self._liveness.handle_heartbeat(node_id, heartbeat)
+        answer = self._failure_detector.handle_heartbeat(node_id, heartbeat)
         if not heartbeat.spare:
             self._mesh.keep_neighbours((node_id,))
         report = None
         if self._mesh.should_report_to(node_id) and self._failure is None:
-            report = self._reports.build_report(heartbeat.cursor, self._clock.majority_time_ms())
+            report = self._report_writer.build_report(
+                heartbeat.cursor, self._clock.majority_time_ms()
+            )
         wall_ms = self._clock.own_wall_ms()
         return replace(answer, sent_ms=heartbeat.sent_ms, wall_ms=wall_ms, report=report)
 
     def on_heartbeat_response(self, node_id: NodeId, answer: HeartbeatAnswer) -> None:
         self._clock.record_peer_clock(node_id, answer.sent_ms, answer.wall_ms)
-        self._liveness.on_heartbeat_response(node_id, answer)
+        self._failure_detector.on_heartbeat_response(node_id, answer)
         if (report := answer.report) is not None:
-            for announcement in decode_feed(report.leaders):
+            for announcement in decode_leader_changes(report.leaders):
                 self.on_announcement(announcement)
             self._clock.record_controller_time(node_id, answer.sent_ms, report.time_ms)
             self._mesh.on_report_received(node_id, report)
@@ -637,7 +639,7 @@ class MultiRaft:
 
     def on_peer_connected(self, node_id: NodeId) -> None:
         """Announce all of this node's leaderships to a peer whose control stream has come up."""
-        self._refusals.pop(node_id, None)
+        self._handshake_refusals.pop(node_id, None)
         led = [
             Announcement(group.group_id, group.term, self._identity.node_id)
             for group in self._groups.values()
@@ -659,7 +661,7 @@ class MultiRaft:
                 self._node.elections.set_deadline(group_id, self._clock.monotonic_ms())
 
     def on_peer_response(self, node_id: NodeId) -> None:
-        self._liveness.record_response(node_id)
+        self._failure_detector.record_response(node_id)
 
     def on_append_stream_up(self, node_id: NodeId) -> None:
         self._on_append_stream_changed(node_id)
@@ -668,20 +670,20 @@ class MultiRaft:
         self._on_append_stream_changed(node_id)
 
     def _on_append_stream_changed(self, node_id: NodeId) -> None:
-        for group_id in self._liveness.led_groups_on(node_id):
+        for group_id in self._failure_detector.led_groups_with_replica_on(node_id):
             group = self._groups.get(group_id)
             if group is not None:
                 group.sender.on_stream_changed(node_id)
 
     def on_inbound_stream_lost(self, node_id: NodeId) -> None:
-        self._liveness.mark_suspect(node_id)
+        self._failure_detector.mark_suspect(node_id)
 
     def on_handshake_refused(self, node_id: NodeId, reason: str) -> None:
-        self._refusals[node_id] = reason
+        self._handshake_refusals[node_id] = reason
 
     def on_membership_claimed(self, claim: MembershipClaim) -> None:
-        if self._on_claimed is not None:
-            self._on_claimed(claim)
+        if self._on_membership_claim is not None:
+            self._on_membership_claim(claim)
 
     async def receive_install(self, node_id: NodeId, bulk: BulkReceiver) -> None:
         await self._install_receiver.receive(node_id, bulk)

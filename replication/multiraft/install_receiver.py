@@ -50,11 +50,11 @@ if TYPE_CHECKING:
 _LOG = logging.getLogger(__name__)
 
 
-class _CopyRefused(Exception):
+class _InstallRejected(Exception):
     """This replica refuses a snapshot install. The exception's message is sent to the leader."""
 
 
-class _CopyInterrupted(_CopyRefused):
+class _InstallInterrupted(_InstallRejected):
     """The leader ended the stream of a snapshot install before the whole log had arrived."""
 
 
@@ -72,7 +72,7 @@ class _IncomingInstall:
 class InstallReceiver:
     """Receives the snapshot installs of all groups of a node.
 
-    Invariant: `_incoming` holds at most one running install per group. The group's `is_installing` is
+    Invariant: `_running_installs` holds at most one running install per group. The group's `is_installing` is
     true exactly while it has one.
     """
 
@@ -85,8 +85,8 @@ class InstallReceiver:
         self._groups = groups
         self._settings = settings
         self._tasks = tasks
-        self._incoming: dict[GroupId, _IncomingInstall] = {}
-        self._suspended = SuspendedInstalls(tasks)
+        self._running_installs: dict[GroupId, _IncomingInstall] = {}
+        self._suspended_installs = SuspendedInstalls(tasks)
 
     async def receive(self, node_id: NodeId, bulk: BulkReceiver) -> None:
         """Receive one snapshot install from the node that opened this stream. Raises CallFailed."""
@@ -99,7 +99,7 @@ class InstallReceiver:
                 _failure_message(begin, group, "this node has no running replica of the group")
             )
             return
-        older = self._incoming.get(begin.group_id)
+        older = self._running_installs.get(begin.group_id)
         if older is not None:
             if older.is_finishing:
                 await bulk.send(
@@ -115,7 +115,7 @@ class InstallReceiver:
             await ended if task is not None else None
         finally:
             # A copy that is already replacing the log must run to completion.
-            current = self._incoming.get(begin.group_id)
+            current = self._running_installs.get(begin.group_id)
             if current is None or current.task is not task or not current.is_finishing:
                 await cancel_and_wait(task)
 
@@ -129,9 +129,9 @@ class InstallReceiver:
     ) -> None:
         incoming = _IncomingInstall(asyncio.current_task())
         try:
-            if group.group_id in self._incoming:
-                raise _CopyRefused("another copy is under way")
-            self._incoming[group.group_id] = incoming
+            if group.group_id in self._running_installs:
+                raise _InstallRejected("another copy is under way")
+            self._running_installs[group.group_id] = incoming
             try:
                 _accept_install(group, node_id, begin)
                 group.is_installing = True
@@ -139,8 +139,8 @@ class InstallReceiver:
             finally:
                 if not incoming.is_partial_copy_kept:
                     self._end_install(group)
-        except (_CopyRefused, LogCorrupt) as refused:
-            await _try_to_send(bulk, _failure_message(begin, group, str(refused)))
+        except (_InstallRejected, LogCorrupt) as refused:
+            await _try_to_send_progress(bulk, _failure_message(begin, group, str(refused)))
         except (CallFailed, ReplicationError):
             pass  # The stream broke, or the storage failed and reports that itself.
         finally:
@@ -155,7 +155,7 @@ class InstallReceiver:
         chunk: InstallChunk | None = None
         if begin.snapshot_bytes is not None:
             if begin.snapshot_bytes > self._settings.install_snapshot_bytes_max:
-                raise _CopyRefused(
+                raise _InstallRejected(
                     f"the snapshot has {begin.snapshot_bytes} bytes: at most "
                     f"{self._settings.install_snapshot_bytes_max} are accepted"
                 )
@@ -163,12 +163,12 @@ class InstallReceiver:
             while received < begin.snapshot_bytes:
                 chunk = await _receive_chunk(bulk, begin)
                 if not chunk.snapshot:
-                    raise _CopyRefused("the snapshot is shorter than its announced size")
+                    raise _InstallRejected("the snapshot is shorter than its announced size")
                 parts.append(chunk.data)
                 received += len(chunk.data)
                 await bulk.send(_progress_message(begin, group, received))
             snapshot = b"".join(parts)
-        installer = await self._suspended.resume_or_discard(
+        installer = await self._suspended_installs.resume_or_discard(
             group, begin
         ) or await group.log.begin_install(
             begin.start, begin.membership, begin.log_state, snapshot, begin.history
@@ -178,7 +178,7 @@ class InstallReceiver:
             while True:
                 chunk = await _receive_chunk(bulk, begin)
                 if chunk.snapshot:
-                    raise _CopyRefused("the snapshot is longer than its announced size")
+                    raise _InstallRejected("the snapshot is longer than its announced size")
                 is_writing = True
                 if chunk.history:
                     await installer.write_history(chunk.data)
@@ -189,10 +189,12 @@ class InstallReceiver:
                 if chunk.last:
                     break
                 await bulk.send(_progress_message(begin, group, received, installer.history_end))
-            _check_may_replace(group, begin)
-        except (CallFailed, _CopyInterrupted, asyncio.CancelledError):
+            _check_may_replace_log(group, begin)
+        except (CallFailed, _InstallInterrupted, asyncio.CancelledError):
             is_kept = self._install_partial_copy(group, begin, installer, incoming)
-            if not is_kept and (is_writing or not self._suspended.add(group, begin, installer)):
+            if not is_kept and (
+                is_writing or not self._suspended_installs.add(group, begin, installer)
+            ):
                 await installer.abort()
             raise
         except BaseException:
@@ -234,7 +236,7 @@ class InstallReceiver:
 
     def _end_install(self, group: RaftGroup) -> None:
         group.is_installing = False
-        del self._incoming[group.group_id]
+        del self._running_installs[group.group_id]
 
     @staticmethod
     async def _replace_log(group: RaftGroup, installer: LogInstaller) -> None:
@@ -245,28 +247,28 @@ class InstallReceiver:
 def _accept_install(group: RaftGroup, node_id: NodeId, begin: InstallBegin) -> None:
     """Adopt the leader's term, and raise _CopyRefused unless its snapshot install may replace the log."""
     if begin.to != group.replica_id:
-        raise _CopyRefused(f"replica {begin.to} is not here: replica {group.replica_id} is")
-    if begin.term < group.term or not group.accepts_from(begin.sender, node_id):
-        raise _CopyRefused(f"term {begin.term} is over")
+        raise _InstallRejected(f"replica {begin.to} is not here: replica {group.replica_id} is")
+    if begin.term < group.term or not group.accepts_message_from(begin.sender, node_id):
+        raise _InstallRejected(f"term {begin.term} is over")
     group.step(LeaderHeartbeatReceived(begin.sender, begin.term))
-    _check_may_replace(group, begin)
+    _check_may_replace_log(group, begin)
 
 
-def _check_may_replace(group: RaftGroup, begin: InstallBegin) -> None:
+def _check_may_replace_log(group: RaftGroup, begin: InstallBegin) -> None:
     log = group.log
     if group.failed is not None or group.role is not Role.FOLLOWER or group.term != begin.term:
-        raise _CopyRefused(f"the replica is in term {group.term}")
+        raise _InstallRejected(f"the replica is in term {group.term}")
     if log.lost:
-        raise _CopyRefused(f"replica {group.replica_id} is lost: a new replica must replace it")
+        raise _InstallRejected(f"replica {group.replica_id} is lost: a new replica must replace it")
     damaged = log.needs_install or group.core.needs_install
-    if begin.unconfirmed and (damaged or _may_match_beyond_copy(log, begin)):
-        raise _CopyRefused("more may be committed than the copy has, and acknowledged here")
+    if begin.unconfirmed and (damaged or _may_match_leader_beyond_copy(log, begin)):
+        raise _InstallRejected("more may be committed than the copy has, and acknowledged here")
     if damaged:
         return
     if begin.end < group.commit_end:
-        raise _CopyRefused(f"the copy ends at {begin.end}, below the commit {group.commit_end}")
+        raise _InstallRejected(f"the copy ends at {begin.end}, below the commit {group.commit_end}")
     if log.end.term == begin.term and log.end.end > begin.end:
-        raise _CopyRefused(f"the log ends at {log.end.end} in that term, beyond {begin.end}")
+        raise _InstallRejected(f"the log ends at {log.end.end} in that term, beyond {begin.end}")
 
 
 def _may_install_partial_copy(
@@ -286,7 +288,7 @@ def _may_install_partial_copy(
     return fit and not damaged and end > behind and installer.may_finish
 
 
-def _may_match_beyond_copy(log: ReplicaLog, begin: InstallBegin) -> bool:
+def _may_match_leader_beyond_copy(log: ReplicaLog, begin: InstallBegin) -> bool:
     """Return whether the local log has entries past the offered copy's end that the leader may have too.
 
     The leader cannot have those entries if the two logs already differ at the copy's start.
@@ -301,8 +303,8 @@ async def _receive_chunk(bulk: BulkReceiver, begin: InstallBegin) -> InstallChun
     chunk = await bulk.receive()
     if not isinstance(chunk, InstallChunk) or chunk.install_id != begin.install_id:
         if chunk is None:
-            raise _CopyInterrupted("the copy was interrupted")
-        raise _CopyRefused("the stream carries another copy")
+            raise _InstallInterrupted("the copy was interrupted")
+        raise _InstallRejected("the stream carries another copy")
     return chunk
 
 
@@ -337,6 +339,6 @@ def _failure_message(begin: InstallBegin, group: RaftGroup | None, reason: str) 
     )
 
 
-async def _try_to_send(bulk: BulkReceiver, progress: InstallProgress) -> None:
+async def _try_to_send_progress(bulk: BulkReceiver, progress: InstallProgress) -> None:
     with contextlib.suppress(CallFailed):
         await bulk.send(progress)

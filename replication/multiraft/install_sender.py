@@ -63,13 +63,13 @@ class InstallSender:
         tasks: TaskOwner,
         copy_rate: CopyRateLimiter,
     ) -> None:
-        self._copy_rate = copy_rate
+        self._rate_limiter = copy_rate
         self._settings = settings
         self._codec = codec
         self._random = random
         self._peers = peers
         self._tasks = tasks
-        self._slots = asyncio.Semaphore(settings.installs_max)
+        self._concurrency_limit = asyncio.Semaphore(settings.installs_max)
         self._peer_locks: dict[NodeId, asyncio.Lock] = {}
         self._next_warning_at_s: dict[NodeId, float] = {}
 
@@ -85,7 +85,7 @@ class InstallSender:
         if node_id is not None:
             lock = self._peer_locks.setdefault(node_id, asyncio.Lock())
             try:
-                async with lock, self._slots:
+                async with lock, self._concurrency_limit:
                     end = await self._prepare_and_send_copy(group, to, node_id, term)
             except (
                 CallFailed,
@@ -168,7 +168,7 @@ class InstallSender:
             unconfirmed=not group.is_established_leader,
             history=b"" if history is None else history.manifest,
         )
-        bulk = await self._peers.open_bulk(node_id)
+        bulk = await self._peers.open_install_stream(node_id)
         try:
             copy = _OutgoingInstall(group, bulk, begin, self._settings.install_window_bytes)
             await bulk.send(begin)
@@ -195,7 +195,7 @@ class InstallSender:
         while frames := await history.read(self._settings.install_chunk_bytes):
             self._check_still_leading(group, begin.term)
             if not group.membership.is_voter(begin.to):
-                await self._copy_rate.wait_to_send(len(frames))
+                await self._rate_limiter.wait_to_send(len(frames))
             await copy.send(frames, history=True)
             if is_first:  # The receiver may have kept more from an interrupted attempt.
                 history.skip_to(await copy.history_end())
@@ -214,7 +214,7 @@ class InstallSender:
                 raise InvariantViolation(f"group {group.group_id}: nothing to copy at {at}")
             at = entries[-1].end
             if not group.membership.is_voter(begin.to):
-                await self._copy_rate.wait_to_send(len(frames))
+                await self._rate_limiter.wait_to_send(len(frames))
             await copy.send(frames, last=at >= begin.end)
             group.install_progress[begin.to] = at
         if begin.start.end >= begin.end:
@@ -237,7 +237,7 @@ class _OutgoingInstall:
     ) -> None:
         self.group = group
         self.begin = begin
-        self._bulk = bulk
+        self._bulk_stream = bulk
         self._window_bytes = window_bytes
         self._sent_bytes = 0
         self._acknowledged_bytes = 0
@@ -253,7 +253,7 @@ class _OutgoingInstall:
             await self._receive_progress()
         begin = self.begin
         self._sent_bytes += len(data)
-        await self._bulk.send(
+        await self._bulk_stream.send(
             InstallChunk(begin.group_id, begin.to, begin.install_id, snapshot, data, last, history)
         )
 
@@ -274,7 +274,7 @@ class _OutgoingInstall:
 
     async def _receive_progress(self) -> InstallProgress:
         async with asyncio.timeout(_ANSWER_TIMEOUT_S):
-            progress = await self._bulk.receive()
+            progress = await self._bulk_stream.receive()
         if progress is None:
             raise InstallRefused("the receiver ended the stream")
         if progress.term > self.begin.term:

@@ -66,18 +66,18 @@ class _PeerLiveness:
 
     __slots__ = (
         "boot_id",
+        "groups_led_by_peer",
+        "groups_led_here",
         "is_heartbeating",
         "is_responding",
         "last_heartbeat_ms",
         "last_response_ms",
-        "received_set",
-        "sent_set",
         "suspect_since_ms",
     )
 
     def __init__(self) -> None:
-        self.sent_set = SentHeartbeatSet()
-        self.received_set = ReceivedHeartbeatSet()
+        self.groups_led_here = SentHeartbeatSet()
+        self.groups_led_by_peer = ReceivedHeartbeatSet()
         self.last_heartbeat_ms = _NEVER
         self.last_response_ms = _NEVER
         self.suspect_since_ms: float | None = None
@@ -116,12 +116,12 @@ class FailureDetector:
         self._before_heartbeat = before_heartbeat
         self._peers: dict[NodeId, _PeerLiveness] = {}
         self._timer: asyncio.TimerHandle | None = None
-        self._last_beat_ms = 0.0
+        self._last_heartbeat_sent_ms = 0.0
         self._is_stopped = False
 
     def start(self) -> None:
         """Start sending heartbeats."""
-        self._last_beat_ms = self._clock.monotonic_ms()
+        self._last_heartbeat_sent_ms = self._clock.monotonic_ms()
         self._on_heartbeat_timer()
 
     def stop(self) -> None:
@@ -138,19 +138,19 @@ class FailureDetector:
     ) -> None:
         """Include a group that this node leads in the heartbeats to `nodes`, and to no other nodes."""
         for node_id in nodes:
-            self._peer(node_id).sent_set.add(group_id, term, leader)
+            self._peer(node_id).groups_led_here.add(group_id, term, leader)
         for node_id, peer in self._peers.items():
             if node_id not in nodes:
-                peer.sent_set.remove(group_id)
+                peer.groups_led_here.remove(group_id)
 
     def remove_led_group(self, group_id: GroupId) -> None:
         """Remove a group that this node no longer leads from all heartbeats."""
         for peer in self._peers.values():
-            peer.sent_set.remove(group_id)
+            peer.groups_led_here.remove(group_id)
 
     def stop_following(self, group_id: GroupId, node_id: NodeId) -> None:
         """Record that the local replica no longer follows the leader on that node."""
-        self._peer(node_id).received_set.unfollow(group_id)
+        self._peer(node_id).groups_led_by_peer.mark_not_followed(group_id)
 
     # -- queries from local groups -------------------------------------------------------------
 
@@ -168,7 +168,7 @@ class FailureDetector:
         if peer is None or peer.suspect_since_ms is not None:
             return 0
         return (
-            peer.received_set.boot_id
+            peer.groups_led_by_peer.boot_id
             if self._is_heartbeat_recent(peer, self._clock.monotonic_ms())
             else 0
         )
@@ -176,12 +176,14 @@ class FailureDetector:
     def is_live_follower(self, node_id: NodeId, group_id: GroupId) -> bool:
         """Return whether the node has responded recently, and accepts this node as the group's leader."""
         peer = self._peers.get(node_id)
-        return peer is not None and peer.is_responding and group_id not in peer.sent_set.refused
+        return (
+            peer is not None and peer.is_responding and group_id not in peer.groups_led_here.refused
+        )
 
-    def led_groups_on(self, node_id: NodeId) -> list[GroupId]:
+    def led_groups_with_replica_on(self, node_id: NodeId) -> list[GroupId]:
         """Return the groups that this node leads and that have a replica on the other node."""
         peer = self._peers.get(node_id)
-        return [] if peer is None else peer.sent_set.groups()
+        return [] if peer is None else peer.groups_led_here.groups()
 
     def live_nodes(self) -> list[NodeId]:
         """Return the nodes that sent a heartbeat or a response within the timeout."""
@@ -197,7 +199,7 @@ class FailureDetector:
     def handle_heartbeat(self, node_id: NodeId, heartbeat: Heartbeat) -> HeartbeatAnswer:
         """Process a peer's heartbeat, and return the response."""
         peer = self._peer(node_id)
-        followed = peer.received_set
+        followed = peer.groups_led_by_peer
         if followed.boot_id not in {0, heartbeat.boot_id}:
             self._drop_peer_leaderships(peer)
         dropped = [] if followed.matches(heartbeat) else followed.update_from_heartbeat(heartbeat)
@@ -220,7 +222,7 @@ class FailureDetector:
     def on_heartbeat_response(self, node_id: NodeId, answer: HeartbeatAnswer) -> None:
         """Process a peer's response to this node's heartbeat."""
         peer = self._peer(node_id)
-        led = peer.sent_set
+        led = peer.groups_led_here
         if peer.boot_id not in {0, answer.boot_id}:
             for group_id in led.groups():
                 self._listener.on_peer_restarted(node_id, group_id)
@@ -239,7 +241,7 @@ class FailureDetector:
         peer.last_response_ms = self._clock.monotonic_ms()
         if not peer.is_responding:
             peer.is_responding = True
-            for group_id in peer.sent_set.groups():
+            for group_id in peer.groups_led_here.groups():
                 self._listener.on_live_peers_changed(group_id)
 
     def mark_suspect(self, node_id: NodeId) -> None:
@@ -252,7 +254,7 @@ class FailureDetector:
 
     def _on_heartbeat_timer(self) -> None:
         now_ms = self._clock.monotonic_ms()
-        lateness_ms = now_ms - self._last_beat_ms - self._interval_ms
+        lateness_ms = now_ms - self._last_heartbeat_sent_ms - self._interval_ms
         if lateness_ms <= self._interval_ms:
             lateness_ms = 0.0
         else:
@@ -261,7 +263,7 @@ class FailureDetector:
                 peer.last_response_ms += lateness_ms
                 if peer.suspect_since_ms is not None:
                     peer.suspect_since_ms += lateness_ms
-        self._last_beat_ms = now_ms
+        self._last_heartbeat_sent_ms = now_ms
         self._timer = asyncio.get_running_loop().call_later(
             self._interval_ms / 1_000, self._on_heartbeat_timer
         )
@@ -269,13 +271,13 @@ class FailureDetector:
         if self._is_stopped:
             return
         for node_id, peer in self._peers.items():
-            self._send(node_id, peer.sent_set.build_heartbeat(self._boot_id))
+            self._send(node_id, peer.groups_led_here.build_heartbeat(self._boot_id))
         for peer in list(self._peers.values()):
             if peer.is_heartbeating and not self._is_heartbeat_recent(peer, now_ms):
                 self._drop_peer_leaderships(peer)
             if peer.is_responding and now_ms - peer.last_response_ms >= self._timeout_ms:
                 peer.is_responding = False
-                for group_id in peer.sent_set.groups():
+                for group_id in peer.groups_led_here.groups():
                     self._listener.on_live_peers_changed(group_id)
 
     def set_neighbours(self, neighbours: Sequence[NodeId]) -> None:
@@ -289,7 +291,7 @@ class FailureDetector:
                 if peer.is_heartbeating
                 or peer.is_responding
                 or node_id in neighbours
-                or peer.sent_set.groups()
+                or peer.groups_led_here.groups()
             }
 
     def _peer(self, node_id: NodeId) -> _PeerLiveness:
@@ -313,5 +315,5 @@ class FailureDetector:
     def _drop_peer_leaderships(self, peer: _PeerLiveness) -> None:
         """Treat the groups that a silent or restarted node led as leaderless."""
         peer.is_heartbeating = False
-        for group_id in peer.received_set.forget():
+        for group_id in peer.groups_led_by_peer.forget():
             self._listener.on_leader_lost(group_id)

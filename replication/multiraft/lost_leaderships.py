@@ -35,7 +35,7 @@ class LeadershipLossCause(StrEnum):
     REPLACED = "replaced"
 
 
-class LostLeaderships:
+class LostLeadershipReporter:
     """Collects the leaderships that a node lost unexpectedly, and logs one warning with the causes.
 
     The heartbeat timer drives it.
@@ -46,9 +46,9 @@ class LostLeaderships:
         self._interval_ms = settings.heartbeat_interval_ms
         self._causes: dict[GroupId, LeadershipLossCause] = {}
         self._silent_nodes: dict[NodeId, None] = {}
-        self._blamed_pause_ms = 0.0
-        self._due_ms = inf
-        self._warned_ms = -inf
+        self._pause_to_report_ms = 0.0
+        self._warning_due_ms = inf
+        self._last_warning_ms = -inf
         self._last_heartbeat_ms = inf
         self._pause_ms = 0.0
         self._pause_ended_ms = -inf
@@ -74,15 +74,17 @@ class LostLeaderships:
             cause = LeadershipLossCause.DISK_STALLED
         elif pause_ms >= self._timeout_ms / 2:
             cause = LeadershipLossCause.PROCESS_PAUSED
-            self._blamed_pause_ms = max(self._blamed_pause_ms, pause_ms)
+            self._pause_to_report_ms = max(self._pause_to_report_ms, pause_ms)
         elif is_replaced:
             cause = LeadershipLossCause.REPLACED
         else:
             cause = LeadershipLossCause.QUORUM_LOST
             self._silent_nodes.update(dict.fromkeys(silent_nodes))
         self._causes[group_id] = cause
-        if self._due_ms == inf:
-            self._due_ms = max(now_ms + self._timeout_ms, self._warned_ms + WARNING_INTERVAL_MS)
+        if self._warning_due_ms == inf:
+            self._warning_due_ms = max(
+                now_ms + self._timeout_ms, self._last_warning_ms + WARNING_INTERVAL_MS
+            )
 
     def on_heartbeat_timer(
         self, now_ms: float, lateness_ms: float, groups: Container[GroupId]
@@ -92,12 +94,12 @@ class LostLeaderships:
         if lateness_ms > self._recent_pause_ms(now_ms):
             self._pause_ms = lateness_ms
             self._pause_ended_ms = now_ms
-        if now_ms < self._due_ms:
+        if now_ms < self._warning_due_ms:
             return
         # The leader of a deleted group loses its quorum if the followers are removed first.
         lost = [cause for group_id, cause in self._causes.items() if group_id in groups]
         if causes := [cause for cause in LeadershipLossCause if cause in lost]:
-            self._warned_ms = now_ms
+            self._last_warning_ms = now_ms
             reason = "; ".join(map(self._explain_cause, causes))
             _LOG.warning(
                 "leaderships_lost",
@@ -105,8 +107,8 @@ class LostLeaderships:
             )
         self._causes = {}
         self._silent_nodes = {}
-        self._blamed_pause_ms = 0.0
-        self._due_ms = inf
+        self._pause_to_report_ms = 0.0
+        self._warning_due_ms = inf
 
     def _recent_pause_ms(self, now_ms: float) -> float:
         is_recent = now_ms - self._pause_ended_ms < PAUSE_BLAMED_TIMEOUTS * self._timeout_ms
@@ -118,7 +120,7 @@ class LostLeaderships:
                 return f"a write waited for the disk for more than {self._timeout_ms:.0f} ms"
             case LeadershipLossCause.PROCESS_PAUSED:
                 return (
-                    f"this node sent no heartbeats for {self._blamed_pause_ms:.0f} ms, because its"
+                    f"this node sent no heartbeats for {self._pause_to_report_ms:.0f} ms, because its"
                     " event loop was blocked or its process did not run"
                 )
             case LeadershipLossCause.QUORUM_LOST:

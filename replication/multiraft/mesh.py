@@ -62,25 +62,25 @@ class NeighbourMesh:
         configured_controllers: Sequence[NodeId],
     ) -> None:
         self.reports = ClusterReportReader()
-        self.is_reporting = False
+        self.sends_cluster_reports = False
         """Whether this node is a controller that sends reports."""
         self._node_id = node_id
         self._addresses = addresses
         self._settings = settings
-        self._may_report = may_report
+        self._all_nodes_accept_reports = may_report
         self._configured_controllers = configured_controllers
         self._controllers: tuple[NodeId, ...] = ()
-        self._members: dict[GroupId, tuple[NodeId, ...]] = {}
-        self._partners: Counter[NodeId] = Counter()
+        self._nodes_by_group: dict[GroupId, tuple[NodeId, ...]] = {}
+        self._shared_group_counts: Counter[NodeId] = Counter()
         """The number of replicas that each node has in this node's groups."""
-        self._added_ms: dict[NodeId, float] = {}
-        self._needed_ms: dict[NodeId, float] = {}
+        self._neighbour_since_ms: dict[NodeId, float] = {}
+        self._last_needed_ms: dict[NodeId, float] = {}
         """When each neighbour last needed this node, or was needed by it."""
         self._now_ms = 0.0
         self._last_majority_report_ms = 0.0
         """When this node last had a majority's reports, or did not need any."""
-        self._listening_since_ms = 0.0
-        self._relies_on_reports = self._is_falling_back = False
+        self._able_to_report_since_ms = 0.0
+        self._relies_on_reports = self._is_full_mesh_fallback = False
 
     # -- queries -------------------------------------------------------------------------------
 
@@ -91,7 +91,7 @@ class NeighbourMesh:
 
     def neighbours(self) -> Sequence[NodeId]:
         """Return the nodes to which this node should have streams."""
-        return list(self._added_ms) if self.is_large_cluster else self._addresses.nodes()
+        return list(self._neighbour_since_ms) if self.is_large_cluster else self._addresses.nodes()
 
     def is_optional_neighbour(self, node_id: NodeId) -> bool:
         """Return whether this node could do without heartbeats to that node.
@@ -100,14 +100,14 @@ class NeighbourMesh:
         live.
         """
         return self._relies_on_reports and not (
-            node_id in self._partners
+            node_id in self._shared_group_counts
             or node_id in self._controllers
             or node_id in self._configured_controllers
         )
 
     def should_report_to(self, node_id: NodeId) -> bool:
         """Return whether this controller adds a `ClusterReport` to heartbeat responses to a node."""
-        return self.is_reporting and node_id not in self._controllers
+        return self.sends_cluster_reports and node_id not in self._controllers
 
     def live_nodes(self, live_neighbours: Iterable[NodeId]) -> frozenset[NodeId]:
         """Return this node, its live neighbours, and the other nodes that controllers report as live."""
@@ -116,7 +116,7 @@ class NeighbourMesh:
             return live
         settled_ms = self._now_ms - CONNECT_TIMEOUTS * self._settings.election_timeout_ms
         monitored_nodes = [
-            each for each, added_ms in self._added_ms.items() if added_ms <= settled_ms
+            each for each, added_ms in self._neighbour_since_ms.items() if added_ms <= settled_ms
         ]
         return live | self.reports.live_nodes.difference(monitored_nodes)
 
@@ -130,18 +130,18 @@ class NeighbourMesh:
         else:
             self.forget_group(group_id)
             nodes = tuple(r.node_id for r in membership.replicas())
-            self._members[group_id] = interned(nodes)
-            self._partners.update(nodes)
-        before = len(self._added_ms)
+            self._nodes_by_group[group_id] = interned(nodes)
+            self._shared_group_counts.update(nodes)
+        before = len(self._neighbour_since_ms)
         self.keep_neighbours(nodes)
-        return self.is_large_cluster and len(self._added_ms) > before
+        return self.is_large_cluster and len(self._neighbour_since_ms) > before
 
     def forget_group(self, group_id: GroupId) -> None:
         """Forget the members of a group that no longer runs on this node."""
-        for node_id in self._members.pop(group_id, ()):
-            self._partners[node_id] -= 1
-            if not self._partners[node_id]:
-                del self._partners[node_id]
+        for node_id in self._nodes_by_group.pop(group_id, ()):
+            self._shared_group_counts[node_id] -= 1
+            if not self._shared_group_counts[node_id]:
+                del self._shared_group_counts[node_id]
 
     def keep_neighbours(self, node_ids: Iterable[NodeId]) -> None:
         """Send heartbeats to these nodes for at least the next LINGER_TIMEOUTS election timeouts.
@@ -149,9 +149,9 @@ class NeighbourMesh:
         Unknown nodes are ignored.
         """
         for node_id in node_ids:
-            if node_id in self._added_ms or node_id in self._addresses.nodes():
-                self._added_ms.setdefault(node_id, self._now_ms)
-                self._needed_ms[node_id] = self._now_ms
+            if node_id in self._neighbour_since_ms or node_id in self._addresses.nodes():
+                self._neighbour_since_ms.setdefault(node_id, self._now_ms)
+                self._last_needed_ms[node_id] = self._now_ms
 
     def on_report_received(self, node_id: NodeId, report: ClusterReport) -> None:
         """Record which nodes a controller has reported as live."""
@@ -171,23 +171,23 @@ class NeighbourMesh:
         is_controller = leads_metadata or self._node_id in self._controllers
         # A controller that has just started, or was cut off, would report live nodes as dead.
         reaches_half = 2 * (len(live_neighbours) + 1) >= len(others) + 1
-        if not (is_controller and reaches_half and self._may_report()):
-            self._listening_since_ms = self._now_ms
-        self.is_reporting = is_large and self._listening_since_ms <= recent_ms
+        if not (is_controller and reaches_half and self._all_nodes_accept_reports()):
+            self._able_to_report_since_ms = self._now_ms
+        self.sends_cluster_reports = is_large and self._able_to_report_since_ms <= recent_ms
 
         if is_controller or not is_large:
             self._last_majority_report_ms = self._now_ms
             self._relies_on_reports = False
             self.keep_neighbours(others)
         else:
-            reported_ms = self.reports.majority_reported_ms(self._controllers)
+            reported_ms = self.reports.last_majority_report_ms(self._controllers)
             self._last_majority_report_ms = max(self._last_majority_report_ms, reported_ms)
             self._relies_on_reports = reported_ms >= recent_ms
             self.keep_neighbours(
-                (*self._controllers, *self._configured_controllers, *self._partners)
+                (*self._controllers, *self._configured_controllers, *self._shared_group_counts)
             )
-        self._set_falling_back(self._last_majority_report_ms < recent_ms)
-        if self._is_falling_back:
+        self._set_full_mesh_fallback(self._last_majority_report_ms < recent_ms)
+        if self._is_full_mesh_fallback:
             self._add_fallback_neighbours(
                 others
             )  # The last reports stand for the nodes that are not reached yet.
@@ -196,9 +196,9 @@ class NeighbourMesh:
 
         known = frozenset(others)
         unneeded_ms = self._now_ms - LINGER_TIMEOUTS * timeout_ms
-        for node_id, needed_ms in list(self._needed_ms.items()):
+        for node_id, needed_ms in list(self._last_needed_ms.items()):
             if needed_ms < unneeded_ms or node_id not in known:
-                del self._needed_ms[node_id], self._added_ms[node_id]
+                del self._last_needed_ms[node_id], self._neighbour_since_ms[node_id]
 
     def _add_fallback_neighbours(self, others: Sequence[NodeId]) -> None:
         """Start sending heartbeats to a few more nodes, because the controllers' reports are missing.
@@ -207,12 +207,16 @@ class NeighbourMesh:
         at once.
         """
         own = bisect(others, self._node_id)
-        missing = (each for each in (*others[own:], *others[:own]) if each not in self._added_ms)
-        self.keep_neighbours([*self._added_ms, *islice(missing, FALLBACK_NEIGHBOURS_PER_BEAT)])
+        missing = (
+            each for each in (*others[own:], *others[:own]) if each not in self._neighbour_since_ms
+        )
+        self.keep_neighbours(
+            [*self._neighbour_since_ms, *islice(missing, FALLBACK_NEIGHBOURS_PER_BEAT)]
+        )
 
-    def _set_falling_back(self, is_falling_back: bool) -> None:
-        if is_falling_back and not self._is_falling_back:
+    def _set_full_mesh_fallback(self, is_falling_back: bool) -> None:
+        if is_falling_back and not self._is_full_mesh_fallback:
             _log.info("full_mesh_started", extra={"controllers": list(self._controllers)})
-        elif self._is_falling_back and not is_falling_back:
+        elif self._is_full_mesh_fallback and not is_falling_back:
             _log.info("full_mesh_ended")
-        self._is_falling_back = is_falling_back
+        self._is_full_mesh_fallback = is_falling_back

@@ -37,7 +37,7 @@ class OutstandingWrites:
         """Stop tracking a group that has stopped."""
         self._waiting_since_ms.pop(group_id, None)
 
-    def oldest_ms(self) -> float | None:
+    def longest_wait_began_ms(self) -> float | None:
         """Return the time at which the longest wait began, or None if no write is pending."""
         return next(iter(self._waiting_since_ms.values()), None)
 

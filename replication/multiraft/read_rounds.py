@@ -14,7 +14,7 @@ from replication.multiraft.proposals import fail_future
 from replication.types import Position
 
 
-class ReadRounds:
+class ReadIndexRounds:
     """Batches one Raft group's linearizable reads, so that they share a confirmation of leadership.
 
     Each confirmation (ReadIndex) is a round, and is identified by a number called its context.
@@ -23,14 +23,20 @@ class ReadRounds:
     replica never reuses a context.
     """
 
-    __slots__ = ("_begin_read", "_last_context", "_next_round", "_running_rounds", "_scheduled")
+    __slots__ = (
+        "_begin_read",
+        "_is_round_scheduled",
+        "_last_round_id",
+        "_next_round",
+        "_running_rounds",
+    )
 
     def __init__(self, begin: Callable[[int], None]) -> None:
         self._begin_read = begin
-        self._last_context = 0
+        self._last_round_id = 0
         self._running_rounds: dict[int, asyncio.Future[Position]] = {}
         self._next_round: asyncio.Future[Position] | None = None
-        self._scheduled = False
+        self._is_round_scheduled = False
 
     def __bool__(self) -> bool:
         return bool(self._running_rounds) or self._next_round is not None
@@ -43,9 +49,9 @@ class ReadRounds:
         if self._next_round is None:
             loop = asyncio.get_running_loop()
             self._next_round = loop.create_future()
-            if not self._running_rounds and not self._scheduled:
-                self._scheduled = True
-                loop.call_soon(self._start_scheduled)
+            if not self._running_rounds and not self._is_round_scheduled:
+                self._is_round_scheduled = True
+                loop.call_soon(self._start_scheduled_round)
         return self._next_round
 
     def retry(self) -> None:
@@ -53,7 +59,7 @@ class ReadRounds:
 
         Their answers also complete the reads that are already waiting.
         """
-        if self._running_rounds and not self._scheduled:
+        if self._running_rounds and not self._is_round_scheduled:
             self._start_round(self._next_round or asyncio.get_running_loop().create_future())
 
     def complete_round(self, context: int, commit_end: Position) -> None:
@@ -82,17 +88,21 @@ class ReadRounds:
             fail_future(future, error())
 
     def _schedule_next_round(self) -> None:
-        if self._next_round is not None and not self._running_rounds and not self._scheduled:
-            self._scheduled = True
-            asyncio.get_running_loop().call_soon(self._start_scheduled)
+        if (
+            self._next_round is not None
+            and not self._running_rounds
+            and not self._is_round_scheduled
+        ):
+            self._is_round_scheduled = True
+            asyncio.get_running_loop().call_soon(self._start_scheduled_round)
 
-    def _start_scheduled(self) -> None:
-        self._scheduled = False
+    def _start_scheduled_round(self) -> None:
+        self._is_round_scheduled = False
         if self._next_round is not None:
             self._start_round(self._next_round)
 
     def _start_round(self, future: asyncio.Future[Position]) -> None:
         self._next_round = None
-        self._last_context += 1
-        self._running_rounds[self._last_context] = future
-        self._begin_read(self._last_context)
+        self._last_round_id += 1
+        self._running_rounds[self._last_round_id] = future
+        self._begin_read(self._last_round_id)

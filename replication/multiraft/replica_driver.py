@@ -84,17 +84,17 @@ class ReplicaDriver(ABC):
 
     # With more than 30 attributes, Python would give each replica a dict of 1.6 kB.
     __slots__ = (
-        "_drafts",
-        "_events",
         "_held_messages",
-        "_is_control_draft",
+        "_is_control_proposal",
+        "_is_notifying_observers",
         "_last_durable_write",
         "_last_write",
         "_nodes",
         "_non_member_nodes",
         "_notifications",
-        "_notifying",
         "_observers",
+        "_proposed_entries",
+        "_queued_events",
         "_stepping",
         "_unsynced_appends",
         "commit_end",
@@ -149,14 +149,14 @@ class ReplicaDriver(ABC):
         self._last_durable_write = WriteSequence(0)
         self._held_messages = MessagesAwaitingFsync()
         self._unsynced_appends: list[tuple[WriteSequence, int]] = []
-        self._is_control_draft = False
-        """Whether `_drafts` is one control entry, rather than batches of records."""
-        self._drafts: Sequence[EntryDraft] = ()
-        self._events: list[tuple[Event, Frames]] = []
+        self._is_control_proposal = False
+        """Whether `_proposed_entries` is one control entry, rather than batches of records."""
+        self._proposed_entries: Sequence[EntryDraft] = ()
+        self._queued_events: list[tuple[Event, Frames]] = []
         self._stepping = False
         self._observers: list[GroupObserver] = []
         self._notifications: list[Callable[[GroupObserver], None]] = []
-        self._notifying = False
+        self._is_notifying_observers = False
 
     # -- stepping ------------------------------------------------------------------------------
 
@@ -167,30 +167,30 @@ class ReplicaDriver(ABC):
         """
         if self.failed is not None:
             return
-        self._events.append((event, frames))
+        self._queued_events.append((event, frames))
         if self._stepping:
             return
         self._stepping = True
         on_step = self.node.on_step
         try:
-            while self._events:
-                event, frames = self._events.pop(0)
+            while self._queued_events:
+                event, frames = self._queued_events.pop(0)
                 if on_step is not None:
                     on_step(event)
                 for effect in self.core.step(event):
                     self._carry_out_effect(effect, event, frames)
         except Exception as error:  # The replica must not continue after a partial step.
-            self._events.clear()
+            self._queued_events.clear()
             self.node.on_group_failed(self.group_id, error)
         finally:
             self._stepping = False
-        if self._notifications and not self._notifying:
+        if self._notifications and not self._is_notifying_observers:
             self._notify_observers()
 
     def _carry_out_effect(self, effect: Effect, event: Event, frames: Frames) -> None:
         match effect:
             case Send():
-                self._send_or_hold(effect)
+                self._send_or_await_fsync(effect)
             case SendEntries():
                 self.sender.send(effect)
             case AppendProposal():
@@ -261,13 +261,13 @@ class ReplicaDriver(ABC):
         self._last_write = write
 
     def _append_proposal(self, effect: AppendProposal) -> None:
-        drafts = self._drafts
-        self._drafts = ()
+        drafts = self._proposed_entries
+        self._proposed_entries = ()
         frames: list[bytes] = []
         entries: list[EntryMeta] = []
         end = effect.base
         term = effect.term
-        control = self._is_control_draft
+        control = self._is_control_proposal
         for draft in drafts:
             base = end
             end = effect.end if control else self.creation.batch_end(end, draft.span)
@@ -333,7 +333,7 @@ class ReplicaDriver(ABC):
 
     # -- messages ------------------------------------------------------------------------------
 
-    def _send_or_hold(self, effect: Send) -> None:
+    def _send_or_await_fsync(self, effect: Send) -> None:
         if effect.after <= self._last_durable_write:
             self._send_now(effect.message)
         else:
@@ -353,7 +353,7 @@ class ReplicaDriver(ABC):
         node_id = self._nodes.get(replica_id)
         return self._non_member_nodes.get(replica_id) if node_id is None else node_id
 
-    def accepts_from(self, sender: ReplicaId, node_id: NodeId) -> bool:
+    def accepts_message_from(self, sender: ReplicaId, node_id: NodeId) -> bool:
         """Return whether to accept a message of the replica `sender` that arrived from `node_id`.
 
         A member's message must come from that member's node. A non-member's is accepted from any node,
@@ -369,7 +369,7 @@ class ReplicaDriver(ABC):
         return True
 
     def _remember_members(self) -> None:
-        self._nodes = _nodes_of(self.membership)
+        self._nodes = _node_by_replica(self.membership)
         self.node.on_members_changed(self.group_id, self.membership)
 
     # -- observers -----------------------------------------------------------------------------
@@ -387,14 +387,14 @@ class ReplicaDriver(ABC):
 
         If an observer causes a further notification, that one is queued behind the others.
         """
-        self._notifying = True
+        self._is_notifying_observers = True
         try:
             while self._notifications:
                 notify = self._notifications.pop(0)
                 for observer in self._observers:
                     notify(observer)
         finally:
-            self._notifying = False
+            self._is_notifying_observers = False
 
     # -- implemented by Group ------------------------------------------------------------------
 
@@ -404,7 +404,7 @@ class ReplicaDriver(ABC):
         """The leader's node, if it is known."""
 
     @abstractmethod
-    def flush_commit(self) -> None:
+    def send_commit_position(self) -> None:
         """Send the commit position to the followers."""
 
     @abstractmethod
@@ -448,6 +448,6 @@ class ReplicaDriver(ABC):
 
 
 @lru_cache(VALUES_MAX)
-def _nodes_of(membership: Membership) -> Mapping[ReplicaId, NodeId]:
+def _node_by_replica(membership: Membership) -> Mapping[ReplicaId, NodeId]:
     """Map each member's replica id to its node. Groups with equal members share the cached result."""
     return {r.replica_id: r.node_id for r in membership.replicas()}

@@ -36,16 +36,16 @@ class ClusterReportWriter:
         self._boot_id = boot_id
         self._directory = directory
         self._live: tuple[NodeId, ...] = ()
-        self._live_hash = 0
-        self._leaders_left = 0
+        self._live_nodes_hash = 0
+        self._leader_changes_budget = 0
 
-    def begin_interval(self, live: Iterable[NodeId]) -> None:
+    def begin_heartbeat_interval(self, live: Iterable[NodeId]) -> None:
         """Set the live nodes to report during the next heartbeat interval, and renew the size budget."""
-        self._leaders_left = LEADERS_PER_BEAT
+        self._leader_changes_budget = LEADERS_PER_BEAT
         if (ordered := tuple(sorted(live))) != self._live:
             self._live = ordered
             digest = blake2b(repr(ordered).encode(), digest_size=8).digest()
-            self._live_hash = int.from_bytes(digest, "little")
+            self._live_nodes_hash = int.from_bytes(digest, "little")
 
     def build_report(self, cursor: ReportCursor | None, time_ms: int) -> ClusterReport:
         """Build a report of the live nodes and leaders that a node does not know yet.
@@ -54,12 +54,12 @@ class ClusterReportWriter:
         """
         if cursor is None or cursor.boot_id != self._boot_id:
             cursor = ReportCursor(self._boot_id, 0, 0)
-        allowed = LEADERS_PER_REPORT if self._leaders_left > 0 else LEADERS_OVER_BUDGET
-        leaders, end = self._directory.read_feed(cursor.leaders_end, allowed)
-        self._leaders_left -= len(leaders) // FEED_ENTRY.size
-        live = () if cursor.live_hash == self._live_hash else self._live
+        allowed = LEADERS_PER_REPORT if self._leader_changes_budget > 0 else LEADERS_OVER_BUDGET
+        leaders, end = self._directory.read_leader_changes(cursor.leaders_end, allowed)
+        self._leader_changes_budget -= len(leaders) // FEED_ENTRY.size
+        live = () if cursor.live_hash == self._live_nodes_hash else self._live
         return ClusterReport(
-            ReportCursor(self._boot_id, self._live_hash, end), live, leaders, time_ms
+            ReportCursor(self._boot_id, self._live_nodes_hash, end), live, leaders, time_ms
         )
 
 
@@ -78,14 +78,14 @@ class ClusterReportReader:
     def __init__(self) -> None:
         self.live_nodes: frozenset[NodeId] = frozenset()
         """The nodes that at least one controller reports as live."""
-        self._sources: dict[NodeId, _ControllerReport] = {}
+        self._report_by_controller: dict[NodeId, _ControllerReport] = {}
 
     def cursor(self, node_id: NodeId) -> ReportCursor | None:
         """Return how much of a controller's reports this node knows, to send in the next heartbeat.
 
         Return None if that node has never sent a report.
         """
-        source = self._sources.get(node_id)
+        source = self._report_by_controller.get(node_id)
         return None if source is None else source.cursor
 
     def record_report(self, node_id: NodeId, report: ClusterReport, now_ms: float) -> None:
@@ -94,9 +94,9 @@ class ClusterReportReader:
         The caller must handle the leaders and the cluster time in the report.
         """
         cursor = report.cursor
-        source = self._sources.get(node_id)
+        source = self._report_by_controller.get(node_id)
         if source is None:
-            source = self._sources[node_id] = _ControllerReport(ReportCursor(0, 0, 0))
+            source = self._report_by_controller[node_id] = _ControllerReport(ReportCursor(0, 0, 0))
         if report.live_node_ids:
             source.live = report.live_node_ids
             self._merge_live_nodes()
@@ -107,24 +107,30 @@ class ClusterReportReader:
         if source.live:
             source.reported_ms = now_ms
 
-    def majority_reported_ms(self, controllers: Sequence[NodeId]) -> float:
+    def last_majority_report_ms(self, controllers: Sequence[NodeId]) -> float:
         """Return when this node last had reports from a majority of the controllers.
 
         That is the arrival time of the oldest report in the most recent majority.
         """
-        times = [self._sources[each].reported_ms for each in controllers if each in self._sources]
+        times = [
+            self._report_by_controller[each].reported_ms
+            for each in controllers
+            if each in self._report_by_controller
+        ]
         majority = len(controllers) // 2 + 1
         return sorted(times)[-majority] if len(times) >= majority else _NEVER
 
     def expire(self, before_ms: float) -> None:
         """Forget the lists of live nodes from controllers that have not reported since `before_ms`."""
-        for source in self._sources.values():
+        for source in self._report_by_controller.values():
             if source.live and source.reported_ms < before_ms:
                 source.live, source.cursor = (), _without_live_nodes(source.cursor)
                 self._merge_live_nodes()
 
     def _merge_live_nodes(self) -> None:
-        self.live_nodes = frozenset().union(*(source.live for source in self._sources.values()))
+        self.live_nodes = frozenset().union(
+            *(source.live for source in self._report_by_controller.values())
+        )
 
 
 def _without_live_nodes(cursor: ReportCursor) -> ReportCursor:

@@ -21,17 +21,17 @@ class PendingGroupRequests:
 
     __slots__ = (
         "_leadership_waiters",
-        "_log_starts",
-        "_membership",
+        "_log_start_waiters",
+        "_membership_change_done",
         "_membership_target",
         "_transfer",
     )
 
     def __init__(self) -> None:
         self._transfer: asyncio.Future[None] | None = None
-        self._membership: asyncio.Future[None] | None = None
+        self._membership_change_done: asyncio.Future[None] | None = None
         self._membership_target: Membership | None = None
-        self._log_starts: list[tuple[Position, asyncio.Future[None]]] = []
+        self._log_start_waiters: list[tuple[Position, asyncio.Future[None]]] = []
         self._leadership_waiters: list[asyncio.Future[None]] = []
 
     # -- transfer ------------------------------------------------------------------------------
@@ -51,7 +51,7 @@ class PendingGroupRequests:
         if self._transfer is not None and not self._transfer.done():
             self._transfer.set_result(None)
 
-    def end_transfer(self) -> None:
+    def forget_transfer(self) -> None:
         """Forget the pending leadership transfer, because its caller no longer waits for it."""
         self._transfer = None
 
@@ -60,28 +60,28 @@ class PendingGroupRequests:
     @property
     def is_changing_membership(self) -> bool:
         """Whether a membership change is pending."""
-        return self._membership is not None
+        return self._membership_change_done is not None
 
     def begin_membership_change(self, target: Membership) -> asyncio.Future[None]:
         """Return a future that completes when `target` is committed."""
-        self._membership = _new_future()
+        self._membership_change_done = _new_future()
         self._membership_target = target
-        return self._membership
+        return self._membership_change_done
 
     def on_membership_committed(self, membership: Membership) -> None:
         """Complete the pending change if the committed configuration is its target."""
         target = self._membership_target
-        future = self._membership
+        future = self._membership_change_done
         if future is not None and membership == target:
-            self._membership = None
+            self._membership_change_done = None
             self._membership_target = None
             if not future.done():
                 future.set_result(None)
 
     def fail_membership_change(self, error: Exception) -> None:
         """Fail the pending membership change."""
-        future = self._membership
-        self._membership = None
+        future = self._membership_change_done
+        self._membership_change_done = None
         self._membership_target = None
         if future is not None:
             fail_future(future, error)
@@ -114,16 +114,16 @@ class PendingGroupRequests:
     def begin_log_start_move(self, start: Position) -> asyncio.Future[None]:
         """Return a future that completes when a log start at or above `start` is committed."""
         future = _new_future()
-        self._log_starts.append((start, future))
+        self._log_start_waiters.append((start, future))
         return future
 
     def on_log_start_committed(self, start: Position) -> None:
         """Complete the pending requests to trim the log that this committed `start` satisfies."""
-        waiting = self._log_starts
-        self._log_starts = []
+        waiting = self._log_start_waiters
+        self._log_start_waiters = []
         for wanted, future in waiting:
             if wanted > start:
-                self._log_starts.append((wanted, future))
+                self._log_start_waiters.append((wanted, future))
             elif not future.done():
                 future.set_result(None)
 
@@ -133,8 +133,8 @@ class PendingGroupRequests:
         A pending leadership transfer is left alone, because it may still succeed.
         """
         self.fail_membership_change(error())
-        waiting = self._log_starts
-        self._log_starts = []
+        waiting = self._log_start_waiters
+        self._log_start_waiters = []
         for _, future in waiting:
             fail_future(future, error())
 

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from replication.types import GroupId
 
 
-class GroupRoundTimer:
+class SharedGroupTimer:
     """A shared timer that calls the callback `act` for each Raft group added since it last fired.
 
     If `act` returns True, the group is added again for the next firing. The timer does not run while no

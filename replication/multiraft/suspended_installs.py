@@ -56,7 +56,7 @@ class SuspendedInstalls:
 
     def __init__(self, tasks: TaskOwner) -> None:
         self._tasks = tasks
-        self._suspended: dict[GroupId, _SuspendedInstall] = {}
+        self._install_by_group: dict[GroupId, _SuspendedInstall] = {}
 
     def add(self, group: RaftGroup, begin: InstallBegin, installer: LogInstaller) -> bool:
         """Keep an interrupted install for a later attempt. Return False if it cannot be resumed.
@@ -69,7 +69,7 @@ class SuspendedInstalls:
         name = f"keep a part of the history of group {group.group_id}"
         suspended.task = self._tasks.start(self._keep_until_expired(suspended), name)
         if suspended.task is not None:
-            self._suspended[group.group_id] = suspended
+            self._install_by_group[group.group_id] = suspended
         return suspended.task is not None
 
     async def resume_or_discard(self, group: RaftGroup, begin: InstallBegin) -> LogInstaller | None:
@@ -77,7 +77,7 @@ class SuspendedInstalls:
 
         Otherwise delete the files of the interrupted install, if any, and return None.
         """
-        if (suspended := self._suspended.get(group.group_id)) is None:
+        if (suspended := self._install_by_group.get(group.group_id)) is None:
             return None
         installer = suspended.installer if suspended.is_continued_by(group, begin) else None
         if installer and suspended.task:
@@ -86,7 +86,7 @@ class SuspendedInstalls:
         else:
             await cancel_and_wait(suspended.task)
             await suspended.delete()  # A task that is cancelled before its first step does nothing.
-        self._suspended.pop(group.group_id, None)
+        self._install_by_group.pop(group.group_id, None)
         return installer
 
     async def _keep_until_expired(self, suspended: _SuspendedInstall) -> None:
@@ -99,5 +99,5 @@ class SuspendedInstalls:
                     break
         finally:
             await suspended.delete()
-            if self._suspended.get(group.group_id) is suspended:
-                del self._suspended[group.group_id]
+            if self._install_by_group.get(group.group_id) is suspended:
+                del self._install_by_group[group.group_id]

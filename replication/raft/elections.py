@@ -11,7 +11,7 @@ from replication.raft.messages import VoteRequest, VoteResponse
 from replication.raft.pending_writes import NO_WRITE
 from replication.raft.quorum import has_quorum
 from replication.raft.recovery_epochs import (
-    is_left_behind,
+    has_missed_forced_recovery,
     newest_recovery_epoch,
     recovery_epoch_of,
 )
@@ -26,21 +26,21 @@ class Campaign:
     write that stores it (`own_write`) is durable.
     """
 
-    __slots__ = ("_granted", "own_write", "pre_vote", "term")
+    __slots__ = ("_granted_votes", "own_vote_write", "pre_vote", "term")
 
     def __init__(self, term: Term, *, pre_vote: bool, own_write: WriteSequence) -> None:
         self.term = term
         self.pre_vote = pre_vote
-        self.own_write = own_write
-        self._granted: dict[ReplicaId, None] = {}
+        self.own_vote_write = own_write
+        self._granted_votes: dict[ReplicaId, None] = {}
 
     def record_vote(self, voter: ReplicaId) -> None:
         """Record a granted vote or pre-vote."""
-        self._granted[voter] = None
+        self._granted_votes[voter] = None
 
     def is_won(self, state: RaftReplicaState) -> bool:
         """Return whether a majority of each current configuration has granted its vote."""
-        return has_quorum(state.memberships.current, self._granted)
+        return has_quorum(state.memberships.current, self._granted_votes)
 
 
 def may_campaign(state: RaftReplicaState) -> bool:
@@ -51,7 +51,7 @@ def may_campaign(state: RaftReplicaState) -> bool:
     """
     memberships = state.memberships
     own = state.replica_id
-    if state.needs_install or is_left_behind(state):
+    if state.needs_install or has_missed_forced_recovery(state):
         return False
     return memberships.current.is_voter(own) or memberships.before_current.is_voter(own)
 
@@ -102,7 +102,7 @@ def _send_vote_requests(state: RaftReplicaState, campaign: Campaign, *, transfer
             request = VoteRequest(
                 state.replica_id, peer, campaign.term, state.terms.end, campaign.pre_vote, transfer
             )
-            state.send(request, campaign.own_write)
+            state.send(request, campaign.own_vote_write)
 
 
 def log_is_up_to_date(state: RaftReplicaState, request: VoteRequest) -> bool:

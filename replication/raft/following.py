@@ -31,16 +31,16 @@ def receive_entries(state: RaftReplicaState, message: AppendEntries) -> None:
     end = terms.end
     entries = message.entries
     other_recovery_epoch = recovery_epoch_of(end.term) < recovery_epoch_of(message.term)
-    if other_recovery_epoch and not _can_join_recovery_epoch(state, message):
+    if other_recovery_epoch and not _can_keep_log_after_recovery(state, message):
         state.needs_install = True
         _reject_append(state, message, terms.start)
         return
     if previous.end == end.end and previous.term == end.term:
         first = 0
-    elif previous.end < state.commit_end or terms.has_position(previous):
+    elif previous.end < state.commit_end or terms.has_matching_entry(previous):
         first = _skip_known_entries(state, entries)
     else:
-        hint = terms.latest_at_or_below(previous)
+        hint = terms.last_possible_match(previous)
         if hint is None or hint.end < state.commit_end:
             raise_violation(
                 "a leader's log parts from this one below the commit",
@@ -81,7 +81,7 @@ def request_install(state: RaftReplicaState) -> None:
         )
 
 
-def _can_join_recovery_epoch(state: RaftReplicaState, message: AppendEntries) -> bool:
+def _can_keep_log_after_recovery(state: RaftReplicaState, message: AppendEntries) -> bool:
     """Return whether a follower can keep its log when it first meets the leader after a forced recovery.
 
     It cannot if entries that the follower has committed or already deleted differ from the leader's.
@@ -89,8 +89,8 @@ def _can_join_recovery_epoch(state: RaftReplicaState, message: AppendEntries) ->
     terms = state.terms
     commit_end = state.commit_end
     previous = message.previous
-    if not terms.has_position(previous):
-        hint = terms.latest_at_or_below(previous)
+    if not terms.has_matching_entry(previous):
+        hint = terms.last_possible_match(previous)
         return hint is not None and hint.end >= commit_end
     for entry in message.entries:
         if entry.base >= commit_end:

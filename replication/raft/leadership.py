@@ -20,8 +20,8 @@ from replication.raft.effects import (
 from replication.raft.events import Propose
 from replication.raft.membership_change import (
     change_refusal_reason,
-    first_membership_of_change,
-    leave_joint,
+    first_step_towards_membership,
+    leave_joint_consensus,
 )
 from replication.raft.messages import (
     AppendEntriesResponse,
@@ -47,7 +47,7 @@ class RaftLeadership:
 
     __slots__ = (
         "_old_voters",
-        "_reads",
+        "_pending_reads",
         "_state",
         "_timeout_now_sent",
         "_voters",
@@ -68,7 +68,7 @@ class RaftLeadership:
         """Whether a configuration without this voter has committed, so that it must step down."""
         self.transfer_target: ReplicaId | None = None
         self._timeout_now_sent = False
-        self._reads = PendingReads(state.limits.pending_reads_max)
+        self._pending_reads = PendingReads(state.limits.pending_reads_max)
         self.flow = ReplicationFlow(state)
         self.own_progress = PeerProgress(state.replica_id, state.terms.end)
         self.own_progress.match = state.writes.durable_end
@@ -105,7 +105,7 @@ class RaftLeadership:
         base = state.terms.end.end
         end = Position(base + event.span)
         state.terms.append(state.term, end)
-        send_to = self.flow.send_proposal(base, event)
+        send_to = self.flow.choose_peers_for_proposal(base, event)
         write = state.writes.append(end)
         state.effects.append(AppendProposal(write, event.token, base, end, state.term, send_to))
         self.flow.send_new_entries()
@@ -156,7 +156,7 @@ class RaftLeadership:
             self.flow.on_log_trimmed()
         memberships = state.memberships
         if memberships.is_committed and memberships.current.joint:
-            self._append_membership(leave_joint(memberships.current))
+            self._append_membership(leave_joint_consensus(memberships.current))
         if (
             membership_committed
             and memberships.is_committed
@@ -170,7 +170,7 @@ class RaftLeadership:
         state = self._state
         self.is_established = True
         state.effects.append(LeadershipEstablished(state.term))
-        for context in self._reads.unpark():
+        for context in self._pending_reads.take_deferred_reads():
             self.begin_read(context)
 
     def _hand_over_after_removal(self) -> None:
@@ -180,7 +180,7 @@ class RaftLeadership:
         election (Raft thesis section 4.2.2).
         """
         self.must_step_down = True
-        self.flow.flush_commit(stepping_down=True)
+        self.flow.send_commit_position(stepping_down=True)
         ready = [p for p in self._voters if p is not self.own_progress and p.state is REPLICATE]
         if ready:
             best = max(ready, key=lambda p: (p.match, -p.replica_id))
@@ -191,13 +191,13 @@ class RaftLeadership:
     def change_membership(self, target: Membership) -> None:
         """Start a membership change, or reject it with a reason."""
         state = self._state
-        reason = self._change_refusal(target)
+        reason = self._membership_change_refusal(target)
         if reason is not None:
             state.effects.append(MembershipChangeRejected(reason))
             return
-        self._append_membership(first_membership_of_change(state.memberships.current, target))
+        self._append_membership(first_step_towards_membership(state.memberships.current, target))
 
-    def _change_refusal(self, target: Membership) -> str | None:
+    def _membership_change_refusal(self, target: Membership) -> str | None:
         memberships = self._state.memberships
         if not self.is_established:
             return "no entry of the leader's term is committed yet"
@@ -255,16 +255,16 @@ class RaftLeadership:
         """
         state = self._state
         if not self.is_established:
-            self._refuse_read(self._reads.park(context))
+            self._refuse_read(self._pending_reads.defer_until_first_commit(context))
             return
         if has_quorum(state.memberships.current, (state.replica_id,)):
             state.effects.append(ReadReady(context, state.commit_end))
             return
-        self._refuse_read(self._reads.begin(context, state.commit_end))
+        self._refuse_read(self._pending_reads.begin(context, state.commit_end))
         for peer in self.flow.peers:
-            self._probe_for_read(peer.replica_id, context)
+            self._send_leadership_probe(peer.replica_id, context)
 
-    def _probe_for_read(self, to: ReplicaId, context: int) -> None:
+    def _send_leadership_probe(self, to: ReplicaId, context: int) -> None:
         state = self._state
         if state.memberships.current.is_voter(to):
             state.send(LeadershipProbe(state.replica_id, to, state.term, context))
@@ -276,14 +276,14 @@ class RaftLeadership:
     def on_leadership_echo(self, echo: LeadershipEcho) -> None:
         """Count a voter's confirmation of this leader, and release the reads that now have a majority."""
         state = self._state
-        for context, commit_end in self._reads.record_confirmation(
+        for context, commit_end in self._pending_reads.record_confirmation(
             echo.sender, echo.context, state.replica_id, state.memberships.current
         ):
             state.effects.append(ReadReady(context, commit_end))
 
     def refuse_reads(self) -> None:
         """Refuse all pending reads, because leadership has ended."""
-        for context in self._reads.drain():
+        for context in self._pending_reads.drain():
             self._refuse_read(context)
 
     # Liveness of peers ------------------------------------------------------------------------
@@ -293,12 +293,12 @@ class RaftLeadership:
         state = self._state
         return has_quorum(state.memberships.current, state.live_peers | {state.replica_id})
 
-    def probe_returned_peers(self, before: frozenset[ReplicaId]) -> None:
+    def probe_newly_live_peers(self, before: frozenset[ReplicaId]) -> None:
         """Probe the peers that are live again, because messages to them may have been lost."""
         live = self._state.live_peers
-        newest_read = self._reads.newest
+        newest_read = self._pending_reads.newest
         for peer in self.flow.peers:
             if peer.replica_id in live and peer.replica_id not in before:
                 self.flow.on_messages_lost(peer, driver_forgot=False)
                 if newest_read is not None:
-                    self._probe_for_read(peer.replica_id, newest_read)
+                    self._send_leadership_probe(peer.replica_id, newest_read)

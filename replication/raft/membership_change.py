@@ -49,7 +49,7 @@ def change_refusal_reason(
     return None
 
 
-def first_membership_of_change(current: Membership, target: Membership) -> Membership:
+def first_step_towards_membership(current: Membership, target: Membership) -> Membership:
     """Return the first configuration to append on the way from `current` to `target`.
 
     That is a joint configuration of both if the voters change, and otherwise `target` itself.
@@ -59,7 +59,7 @@ def first_membership_of_change(current: Membership, target: Membership) -> Membe
     return Membership(target.voters, current.voters, target.learners, target.version)
 
 
-def leave_joint(joint: Membership) -> Membership:
+def leave_joint_consensus(joint: Membership) -> Membership:
     """Return the configuration that ends a joint consensus, in which the old voters no longer count."""
     invariant(joint.joint, "a configuration to leave is not joint", membership=joint)
     return Membership(joint.voters, (), joint.learners, joint.version)

@@ -22,29 +22,29 @@ NO_WRITE = WriteSequence(0)
 class PendingWrites:
     """Gives each write of one Raft log a sequence number, and tracks how far the log is durable.
 
-    Invariant: `_pending` holds a (sequence number, log end) pair for each append that is not durable
+    Invariant: `_pending_appends` holds a (sequence number, log end) pair for each append that is not durable
     yet, strictly ascending in both. Every number is above `durable_write`, every end is above
     `durable_end`, and no end exceeds the log's end.
     """
 
-    __slots__ = ("_last_issued", "_pending", "durable_end", "durable_write")
+    __slots__ = ("_last_write_number", "_pending_appends", "durable_end", "durable_write")
 
     def __init__(self, durable_end: Position) -> None:
         self.durable_end = durable_end
         self.durable_write = NO_WRITE
-        self._last_issued = 0
-        self._pending: list[tuple[WriteSequence, Position]] = []
+        self._last_write_number = 0
+        self._pending_appends: list[tuple[WriteSequence, Position]] = []
 
     def next_write_number(self) -> WriteSequence:
         """Return a new sequence number for a write that appends no entries, such as that of a vote."""
-        self._last_issued += 1
-        return WriteSequence(self._last_issued)
+        self._last_write_number += 1
+        return WriteSequence(self._last_write_number)
 
     def append(self, end: Position) -> WriteSequence:
         """Record a write that extends the log to `end`, and return the write's sequence number."""
-        self._last_issued += 1
-        write = WriteSequence(self._last_issued)
-        self._pending.append((write, end))
+        self._last_write_number += 1
+        write = WriteSequence(self._last_write_number)
+        self._pending_appends.append((write, end))
         return write
 
     def truncate(self, cut: Position) -> WriteSequence:
@@ -52,7 +52,7 @@ class PendingWrites:
 
         When earlier appends complete, they then count as durable only up to `cut`.
         """
-        pending = self._pending
+        pending = self._pending_appends
         lowered: WriteSequence | None = None
         while pending and pending[-1][1] >= cut:
             # The earliest of these writes already makes all of [.., cut) durable.
@@ -66,15 +66,15 @@ class PendingWrites:
     def complete(self, write: WriteSequence) -> bool:
         """Mark `write` and all earlier writes as durable. Return whether the durable end moved."""
         invariant(
-            write <= self._last_issued,
+            write <= self._last_write_number,
             "a write completed that was never asked for",
             write=write,
-            issued=self._last_issued,
+            issued=self._last_write_number,
         )
         if write <= self.durable_write:
             return False
         self.durable_write = write
-        pending = self._pending
+        pending = self._pending_appends
         done = bisect_left(pending, (write + 1,))
         if done:
             self.durable_end = pending[done - 1][1]
@@ -89,18 +89,18 @@ class PendingWrites:
         if end <= self.durable_end:
             return NO_WRITE
         found = NO_WRITE
-        for write, reached in reversed(self._pending):
+        for write, reached in reversed(self._pending_appends):
             if reached < end:
                 break
             found = write
         invariant(found, "nothing pending covers an end of the log", end=end)
         return found
 
-    def if_not_durable(self, write: WriteSequence) -> WriteSequence:
+    def write_if_pending(self, write: WriteSequence) -> WriteSequence:
         """Return `write` if it is not durable yet, and 0 otherwise."""
         return write if write > self.durable_write else NO_WRITE
 
     def replace(self, durable_end: Position) -> None:
         """Forget all pending appends, because a snapshot install has durably replaced the log."""
-        self._pending.clear()
+        self._pending_appends.clear()
         self.durable_end = durable_end

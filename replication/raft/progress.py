@@ -41,14 +41,14 @@ class PeerProgress:
 
     __slots__ = (
         "_inflight",
+        "commit_needed_for_install",
         "inflight_bytes",
-        "install_floor",
         "match",
         "next",
-        "pending_send",
+        "pending_send_position",
         "probe_in_flight",
         "replica_id",
-        "sent_commit",
+        "sent_commit_end",
         "state",
     )
 
@@ -57,13 +57,13 @@ class PeerProgress:
         self.state = PROBE
         self.match = Position(0)
         self.next = next_position
-        self.pending_send: LogPosition | None = None
+        self.pending_send_position: LogPosition | None = None
         """The `previous` of the SendEntries that the driver has not carried out yet."""
         self.probe_in_flight = False
         """In state PROBE, whether a probe has been sent and is not answered yet."""
-        self.sent_commit = Position(0)
+        self.sent_commit_end = Position(0)
         """The commit position that the peer will know once it has accepted everything sent to it."""
-        self.install_floor: Position | None = None
+        self.commit_needed_for_install: Position | None = None
         """In state INSTALL, the commit position at which the install may begin. None once it has
         begun.
         """
@@ -107,13 +107,13 @@ class PeerProgress:
         The install may begin once the leader's commit position has reached `floor`.
         """
         self._reset_state(INSTALL, self.next)
-        self.install_floor = floor
+        self.commit_needed_for_install = floor
 
     def _reset_state(self, state: ProgressState, position: LogPosition) -> None:
         self.state = state
         self.next = position
         self.probe_in_flight = False
-        self.sent_commit = Position(0)
-        self.install_floor = None
+        self.sent_commit_end = Position(0)
+        self.commit_needed_for_install = None
         self._inflight.clear()
         self.inflight_bytes = 0

@@ -8,7 +8,7 @@ from replication.errors import invariant
 from replication.types import Membership, Position, Replica
 
 
-def majority_end(ends: list[Position]) -> Position:
+def end_reached_by_majority(ends: list[Position]) -> Position:
     """Return the highest log position that a majority of the voters has reached.
 
     `ends` has the position of each voter, and is sorted in place.
@@ -24,8 +24,8 @@ def joint_majority_end(ends: list[Position], old_ends: list[Position]) -> Positi
 
     `old_ends` is empty unless the group is in joint consensus.
     """
-    end = majority_end(ends)
-    return min(end, majority_end(old_ends)) if old_ends else end
+    end = end_reached_by_majority(ends)
+    return min(end, end_reached_by_majority(old_ends)) if old_ends else end
 
 
 def has_quorum(membership: Membership, agreeing: Container[int]) -> bool:

@@ -6,7 +6,11 @@ from collections.abc import Mapping, Sequence
 
 from replication.raft.effects import Role
 from replication.raft.leadership import RaftLeadership
-from replication.raft.recovery_epochs import forced_recovery_refusal, is_ignored, is_left_behind
+from replication.raft.recovery_epochs import (
+    forced_recovery_refusal,
+    has_missed_forced_recovery,
+    is_sender_ignored,
+)
 from replication.raft.replica_state import RaftReplicaState
 from replication.types import LogPosition, Membership, Position, ReplicaId, Term
 
@@ -92,18 +96,18 @@ class ReadableReplica:
 
         See `recovery_epochs`.
         """
-        return is_left_behind(self._state)
+        return has_missed_forced_recovery(self._state)
 
     def forced_recovery_refusal(self, survivors: Sequence[ReplicaId]) -> str | None:
         """Return why this replica would refuse a forced recovery with these survivors, or None."""
         return forced_recovery_refusal(self._state, survivors)
 
-    def is_ignored(self, sender: ReplicaId, term: Term) -> bool:
+    def ignores_sender(self, sender: ReplicaId, term: Term) -> bool:
         """Return whether to ignore a message of this term, because a forced recovery removed its sender.
 
         See `recovery_epochs`.
         """
-        return is_ignored(self._state, sender, term)
+        return is_sender_ignored(self._state, sender, term)
 
     @property
     def live_peers(self) -> frozenset[ReplicaId]:

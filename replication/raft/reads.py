@@ -28,11 +28,11 @@ class PendingReads:
     Invariant: at most `limit` reads are held, including deferred ones, and their contexts are distinct.
     """
 
-    __slots__ = ("_awaiting_confirmation", "_limit", "_parked")
+    __slots__ = ("_awaiting_confirmation", "_awaiting_first_commit", "_limit")
 
     def __init__(self, limit: int) -> None:
         self._limit = limit
-        self._parked: dict[int, None] = {}
+        self._awaiting_first_commit: dict[int, None] = {}
         """Reads that arrived before an entry of the term committed. Until then, the leader's commit
         position may be stale.
         """
@@ -43,19 +43,19 @@ class PendingReads:
         """The context (identifying number) of the newest read that awaits confirmation, or None."""
         return next(reversed(self._awaiting_confirmation), None)
 
-    def park(self, context: int) -> int | None:
+    def defer_until_first_commit(self, context: int) -> int | None:
         """Defer the read `context` until the leader has committed an entry of its own term.
 
         If an older read was dropped to make room, return that read's context.
         """
         evicted = self._evict_if_full(context)
-        self._parked[context] = None
+        self._awaiting_first_commit[context] = None
         return evicted
 
-    def unpark(self) -> tuple[int, ...]:
+    def take_deferred_reads(self) -> tuple[int, ...]:
         """Remove the reads that waited for the leader's first commit, and return them oldest first."""
-        parked = tuple(self._parked)
-        self._parked = {}
+        parked = tuple(self._awaiting_first_commit)
+        self._awaiting_first_commit = {}
         return parked
 
     def begin(self, context: int, commit_end: Position) -> int | None:
@@ -92,23 +92,24 @@ class PendingReads:
 
     def drain(self) -> tuple[int, ...]:
         """Remove all waiting reads, and return their contexts (identifying numbers), oldest first."""
-        every = (*self._awaiting_confirmation, *self._parked)
+        every = (*self._awaiting_confirmation, *self._awaiting_first_commit)
         self._awaiting_confirmation = {}
-        self._parked = {}
+        self._awaiting_first_commit = {}
         return every
 
     def _evict_if_full(self, context: int) -> int | None:
         invariant(
-            context not in self._parked and context not in self._awaiting_confirmation,
+            context not in self._awaiting_first_commit
+            and context not in self._awaiting_confirmation,
             "a read's context is in use",
             context=context,
         )
-        if len(self._parked) + len(self._awaiting_confirmation) < self._limit:
+        if len(self._awaiting_first_commit) + len(self._awaiting_confirmation) < self._limit:
             return None
         if self._awaiting_confirmation:
             evicted = next(iter(self._awaiting_confirmation))
             del self._awaiting_confirmation[evicted]
         else:
-            evicted = next(iter(self._parked))
-            del self._parked[evicted]
+            evicted = next(iter(self._awaiting_first_commit))
+            del self._awaiting_first_commit[evicted]
         return evicted

@@ -46,7 +46,7 @@ def recovery_epoch_of(term: Term) -> int:
     return term >> RECOVERY_EPOCH_BITS
 
 
-def first_term_after(term: Term, replica_id: ReplicaId) -> Term:
+def first_term_of_next_epoch(term: Term, replica_id: ReplicaId) -> Term:
     """Return the term with which this replica would begin a forced recovery after `term`.
 
     The new term encodes the replica's id. If an operator mistakenly forces two replicas to recover
@@ -60,12 +60,12 @@ def newest_recovery_epoch(state: RaftReplicaState) -> int:
     return max(recovery_epoch_of(state.term), recovery_epoch_of(state.announced_term))
 
 
-def is_left_behind(state: RaftReplicaState) -> bool:
+def has_missed_forced_recovery(state: RaftReplicaState) -> bool:
     """Return whether the replica knows of a forced recovery that its own log does not include yet."""
     return recovery_epoch_of(state.terms.end.term) < newest_recovery_epoch(state)
 
 
-def is_ignored(state: RaftReplicaState, sender: ReplicaId, term: Term) -> bool:
+def is_sender_ignored(state: RaftReplicaState, sender: ReplicaId, term: Term) -> bool:
     """Return whether to ignore a message of this term, because a forced recovery removed its sender."""
     return (
         recovery_epoch_of(term) < recovery_epoch_of(state.term)
@@ -75,7 +75,7 @@ def is_ignored(state: RaftReplicaState, sender: ReplicaId, term: Term) -> bool:
 
 def is_message_ignored(state: RaftReplicaState, message: Message) -> bool:
     """Return whether to ignore the message, because a forced recovery has removed its sender."""
-    return message.term < state.term and is_ignored(state, message.sender, message.term)
+    return message.term < state.term and is_sender_ignored(state, message.sender, message.term)
 
 
 def forced_recovery_refusal(state: RaftReplicaState, survivors: Sequence[ReplicaId]) -> str | None:
@@ -90,7 +90,7 @@ def forced_recovery_refusal(state: RaftReplicaState, survivors: Sequence[Replica
     for survivor in survivors:
         if membership.find(survivor) is None:
             return f"replica {survivor} is not a member"
-    if is_left_behind(state):
+    if has_missed_forced_recovery(state):
         return "an earlier forced recovery has already left it behind"
     return None
 

@@ -81,9 +81,9 @@ from replication.raft.messages import (
 )
 from replication.raft.readable import ReadableReplica
 from replication.raft.recovery_epochs import (
-    first_term_after,
+    first_term_of_next_epoch,
     forced_recovery_refusal,
-    is_left_behind,
+    has_missed_forced_recovery,
     is_message_ignored,
     recovery_epoch_of,
     surviving_membership,
@@ -196,7 +196,7 @@ class RaftReplica(ReadableReplica):
             self._become_follower(term, leader)
         return True
 
-    def _lead_if_won(self) -> None:
+    def _advance_if_election_won(self) -> None:
         state = self._state
         campaign = self._campaign
         if campaign is None or not campaign.is_won(state):
@@ -221,7 +221,7 @@ class RaftReplica(ReadableReplica):
         state = self._state
         if state.role is not Role.LEADER and may_campaign(state):
             self._campaign = request_pre_votes(state)
-            self._lead_if_won()
+            self._advance_if_election_won()
 
     def _on_leader_heartbeat(self, event: LeaderHeartbeatReceived) -> None:
         self._accept_leader(event.term, event.leader)
@@ -239,7 +239,7 @@ class RaftReplica(ReadableReplica):
         if not leadership.has_live_quorum():
             self._become_follower(self._state.term, None)
             return
-        leadership.probe_returned_peers(before)
+        leadership.probe_newly_live_peers(before)
 
     def _on_write_completed(self, event: WriteCompleted) -> None:
         moved = self._state.writes.complete(event.write)
@@ -249,9 +249,13 @@ class RaftReplica(ReadableReplica):
             if moved:
                 leadership.on_own_writes_durable()
                 self._step_down_if_removed(leadership)
-        elif campaign is not None and not campaign.pre_vote and campaign.own_write <= event.write:
+        elif (
+            campaign is not None
+            and not campaign.pre_vote
+            and campaign.own_vote_write <= event.write
+        ):
             campaign.record_vote(self._state.replica_id)
-            self._lead_if_won()
+            self._advance_if_election_won()
 
     def _on_propose(self, event: Propose) -> None:
         leadership = self._leadership
@@ -274,7 +278,7 @@ class RaftReplica(ReadableReplica):
 
     def _on_commit_flush(self, _: CommitFlush) -> None:
         if self._leadership is not None:
-            self._leadership.flow.flush_commit()
+            self._leadership.flow.send_commit_position()
 
     def _on_read_requested(self, event: ReadRequested) -> None:
         if self._leadership is None:
@@ -304,7 +308,7 @@ class RaftReplica(ReadableReplica):
         # Any forgotten votes belong to the recovery epoch that ends here.
         state.needs_install = state.lost = False
         self._become_follower(
-            first_term_after(state.term, state.replica_id), None, vote=state.replica_id
+            first_term_of_next_epoch(state.term, state.replica_id), None, vote=state.replica_id
         )
         state.append_control(membership)
         self._campaign = campaign_among_survivors(state)
@@ -313,7 +317,7 @@ class RaftReplica(ReadableReplica):
         state = self._state
         if recovery_epoch_of(event.term) > recovery_epoch_of(state.announced_term):
             state.announced_term = event.term
-            if state.role is not Role.FOLLOWER and is_left_behind(state):
+            if state.role is not Role.FOLLOWER and has_missed_forced_recovery(state):
                 self._become_follower(state.term, None)
 
     def _on_install_succeeded(self, event: InstallSucceeded) -> None:
@@ -390,7 +394,7 @@ class RaftReplica(ReadableReplica):
             and response.term == campaign.term
         ):
             campaign.record_vote(response.sender)
-            self._lead_if_won()
+            self._advance_if_election_won()
 
     def _on_append_entries(self, message: AppendEntries) -> None:
         state = self._state

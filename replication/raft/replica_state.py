@@ -59,7 +59,7 @@ class RaftReplicaState:
     __slots__ = (
         "_hard_state_write",
         "_last_role_change",
-        "_log_starts",
+        "_uncommitted_log_starts",
         "announced_term",
         "commit_end",
         "effects",
@@ -109,7 +109,7 @@ class RaftReplicaState:
         self.writes = PendingWrites(terms.end.end)
         self.commit_end: Position = terms.start.end
         self.memberships.commit(self.commit_end)
-        self._log_starts: list[tuple[Position, Position]] = list(log_starts)
+        self._uncommitted_log_starts: list[tuple[Position, Position]] = list(log_starts)
         """(entry position, new start) for each uncommitted control entry that moves the log's start.
         """
         self._hard_state_write = NO_WRITE
@@ -137,7 +137,7 @@ class RaftReplicaState:
     @property
     def hard_state_write(self) -> WriteSequence:
         """The sequence number of the write that stores the term and the vote, or 0 once it is durable."""
-        return self.writes.if_not_durable(self._hard_state_write)
+        return self.writes.write_if_pending(self._hard_state_write)
 
     def change_role(self, role: Role, leader: ReplicaId | None) -> None:
         """Set the replica's role and known leader, and emit RoleChanged if they or the term changed."""
@@ -181,7 +181,7 @@ class RaftReplicaState:
 
     def record_pending_log_start(self, offset: Position, start: Position) -> None:
         """Record that the entry just appended at `offset` moves the log's start when it commits."""
-        self._log_starts.append((offset, start))
+        self._uncommitted_log_starts.append((offset, start))
 
     def truncate(self, cut: Position) -> None:
         """Remove the entries from `cut` on, and undo any membership changes among them."""
@@ -195,8 +195,8 @@ class RaftReplicaState:
         )
         self.terms.truncate(cut)
         self.effects.append(TruncateLog(self.writes.truncate(cut), cut))
-        while self._log_starts and self._log_starts[-1][0] >= cut:
-            self._log_starts.pop()
+        while self._uncommitted_log_starts and self._uncommitted_log_starts[-1][0] >= cut:
+            self._uncommitted_log_starts.pop()
         if self.memberships.truncate(cut):
             self.effects.append(
                 MembershipChanged(self.memberships.current, committed=self.memberships.is_committed)
@@ -213,8 +213,8 @@ class RaftReplicaState:
         )
         self.commit_end = end
         self.effects.append(CommitAdvanced(end))
-        while self._log_starts and self._log_starts[0][0] < end:
-            self._move_start(self._log_starts.pop(0)[1])
+        while self._uncommitted_log_starts and self._uncommitted_log_starts[0][0] < end:
+            self._move_start(self._uncommitted_log_starts.pop(0)[1])
         if self.memberships.is_committed or not self.memberships.commit(end):
             return False
         self.effects.append(MembershipChanged(self.memberships.committed, committed=True))
@@ -256,7 +256,7 @@ class RaftReplicaState:
         self.memberships = MembershipHistory(memberships)
         self.memberships.commit(end)
         self.writes.replace(end)
-        self._log_starts.clear()
+        self._uncommitted_log_starts.clear()
         self.needs_install = False
         self.effects.append(MembershipChanged(self.memberships.current, committed=True))
         if advanced:

@@ -2,7 +2,7 @@
 
 The driver reads and sends entries when it can. The core requests them with SendEntries, and the
 driver reports what it sent with EntriesSent. In the steady state, a proposal skips both steps
-(`send_proposal`). Peers are served in the order of their ids.
+(`choose_peers_for_proposal`). Peers are served in the order of their ids.
 """
 
 from __future__ import annotations
@@ -23,31 +23,37 @@ class ReplicationFlow:
     an entry boundary of the leader's log. It lies below the log's start only in state INSTALL.
     """
 
-    __slots__ = ("_by_id", "_first_position", "_flush_requested", "_state", "peers")
+    __slots__ = (
+        "_is_commit_flush_requested",
+        "_peer_by_id",
+        "_state",
+        "_term_start_position",
+        "peers",
+    )
 
     def __init__(self, state: RaftReplicaState) -> None:
         self._state = state
-        self._first_position = state.terms.end.end
+        self._term_start_position = state.terms.end.end
         """Position of the leader's first entry."""
-        self._by_id: dict[ReplicaId, PeerProgress] = {}
+        self._peer_by_id: dict[ReplicaId, PeerProgress] = {}
         self.peers: tuple[PeerProgress, ...] = ()
         """All members but the leader, by replica id."""
-        self._flush_requested = False
+        self._is_commit_flush_requested = False
 
     def find_peer(self, replica_id: ReplicaId) -> PeerProgress | None:
         """Return the peer with this id, or None."""
-        return self._by_id.get(replica_id)
+        return self._peer_by_id.get(replica_id)
 
     def set_members(self, membership: Membership, next_position: LogPosition) -> None:
         """Track exactly the peers in `membership`. Sending to a new peer begins at `next_position`."""
         own = self._state.replica_id
-        kept = self._by_id
-        self._by_id = {}
+        kept = self._peer_by_id
+        self._peer_by_id = {}
         for member in membership.replicas():
             peer = member.replica_id
             if peer != own:
-                self._by_id[peer] = kept.get(peer) or PeerProgress(peer, next_position)
-        self.peers = tuple(self._by_id.values())
+                self._peer_by_id[peer] = kept.get(peer) or PeerProgress(peer, next_position)
+        self.peers = tuple(self._peer_by_id.values())
 
     # Sending ----------------------------------------------------------------------------------
 
@@ -56,7 +62,7 @@ class ReplicationFlow:
         for peer in self.peers:
             self._send_if_ready(peer)
 
-    def send_proposal(self, base: Position, event: Propose) -> tuple[ReplicaId, ...]:
+    def choose_peers_for_proposal(self, base: Position, event: Propose) -> tuple[ReplicaId, ...]:
         """Return the peers that can be sent a new proposal at once, and record it as sent to them.
 
         Those are the ready peers that have been sent all earlier entries, which is the usual case. This
@@ -71,16 +77,16 @@ class ReplicationFlow:
                 peer.replica_id in event.ready_peers
                 and peer.state is REPLICATE
                 and peer.next.end == base
-                and peer.pending_send is None
+                and peer.pending_send_position is None
                 and peer.inflight_bytes < state.limits.inflight_bytes_max
             ):
                 peer.record_sent(state.terms.end, event.size_bytes)
-                peer.sent_commit = state.commit_end
+                peer.sent_commit_end = state.commit_end
                 send_to.append(peer.replica_id)
         return tuple(send_to)
 
     def _send_if_ready(self, peer: PeerProgress) -> None:
-        if peer.pending_send is not None:
+        if peer.pending_send_position is not None:
             return
         state = self._state
         if peer.state is REPLICATE:
@@ -94,15 +100,19 @@ class ReplicationFlow:
         if peer.next.end < state.terms.start.end:
             self._begin_install(peer)
             return
-        peer.pending_send = peer.next
+        peer.pending_send_position = peer.next
         state.effects.append(SendEntries(peer.replica_id, peer.next, state.limits.append_bytes_max))
 
     def on_entries_sent(self, event: EntriesSent) -> None:
         """Update a peer's progress after the driver has carried out a SendEntries."""
-        peer = self._by_id.get(event.to)
-        if peer is None or peer.pending_send is None or peer.pending_send != event.previous:
+        peer = self._peer_by_id.get(event.to)
+        if (
+            peer is None
+            or peer.pending_send_position is None
+            or peer.pending_send_position != event.previous
+        ):
             return
-        peer.pending_send = None
+        peer.pending_send_position = None
         if peer.state is INSTALL:
             return
         if peer.next != event.previous:
@@ -120,17 +130,17 @@ class ReplicationFlow:
         if peer.state is PROBE:
             peer.probe_in_flight = True
             if nothing:
-                self._send_empty(peer)
+                self._send_empty_append(peer)
             return
         if nothing:
             return
         peer.record_sent(last, event.size_bytes)
-        peer.sent_commit = min(state.commit_end, last.end)
+        peer.sent_commit_end = min(state.commit_end, last.end)
         self._send_if_ready(peer)
 
-    def _send_empty(self, peer: PeerProgress) -> None:
+    def _send_empty_append(self, peer: PeerProgress) -> None:
         state = self._state
-        peer.sent_commit = min(state.commit_end, peer.next.end)
+        peer.sent_commit_end = min(state.commit_end, peer.next.end)
         state.send(
             AppendEntries(
                 state.replica_id,
@@ -196,7 +206,7 @@ class ReplicationFlow:
         carry out.
         """
         if driver_forgot:
-            peer.pending_send = None
+            peer.pending_send_position = None
         if peer.state is INSTALL:
             return
         if peer.match or peer.state is REPLICATE:
@@ -249,12 +259,15 @@ class ReplicationFlow:
             self._begin_install(peer)
 
     def _commit_needed_for_install(self, peer: PeerProgress) -> Position:
-        return max(peer.match, Position(self._first_position + 1))
+        return max(peer.match, Position(self._term_start_position + 1))
 
     def begin_waiting_installs(self) -> None:
         """Begin the installs that were waiting for the commit position to advance."""
         for peer in self.peers:
-            if peer.install_floor is not None and peer.install_floor <= self._state.commit_end:
+            if (
+                peer.commit_needed_for_install is not None
+                and peer.commit_needed_for_install <= self._state.commit_end
+            ):
                 self._begin_install(peer)
 
     def on_install_succeeded(self, peer: PeerProgress, end: LogPosition) -> None:
@@ -282,33 +295,33 @@ class ReplicationFlow:
 
     def request_commit_flush(self) -> None:
         """Ask the driver for a CommitFlush event if a peer would otherwise miss the last commit."""
-        if self._flush_requested:
+        if self._is_commit_flush_requested:
             return
         commit_end = self._state.commit_end
         for peer in self.peers:
-            if peer.pending_send is None and _lacks_commit_position(peer, commit_end):
-                self._flush_requested = True
+            if peer.pending_send_position is None and _lacks_commit_position(peer, commit_end):
+                self._is_commit_flush_requested = True
                 self._state.effects.append(NotifyCommit())
                 return
 
-    def flush_commit(self, *, stepping_down: bool = False) -> None:
+    def send_commit_position(self, *, stepping_down: bool = False) -> None:
         """Send the commit position to the peers that have not been sent it.
 
         Peers with a pending SendEntries are skipped, because that message will carry the position. They
         are not skipped if the leader is `stepping_down`, because the driver then drops pending sends.
         """
-        self._flush_requested = False
+        self._is_commit_flush_requested = False
         commit_end = self._state.commit_end
         for peer in self.peers:
-            if (stepping_down or peer.pending_send is None) and _lacks_commit_position(
+            if (stepping_down or peer.pending_send_position is None) and _lacks_commit_position(
                 peer, commit_end
             ):
-                self._send_empty(peer)
+                self._send_empty_append(peer)
 
 
 def _lacks_commit_position(peer: PeerProgress, commit_end: Position) -> bool:
     return (
         peer.state is REPLICATE
-        and peer.sent_commit < commit_end
-        and peer.sent_commit < peer.next.end
+        and peer.sent_commit_end < commit_end
+        and peer.sent_commit_end < peer.next.end
     )

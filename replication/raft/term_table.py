@@ -127,14 +127,14 @@ class TermTable:
             return None
         return self._terms[bisect_left(self._first_positions, end) - 1]
 
-    def has_position(self, position: LogPosition) -> bool:
+    def has_matching_entry(self, position: LogPosition) -> bool:
         """Return whether this log has an entry of the given term that ends at the given position.
 
         This is Raft's consistency check. The log's own start counts as such a position.
         """
         return self.term_at(position.end) == position.term
 
-    def latest_at_or_below(self, position: LogPosition) -> LogPosition | None:
+    def last_possible_match(self, position: LogPosition) -> LogPosition | None:
         """Return the last position at which this log may still match a log that contains `position`.
 
         A follower sends the result as a hint when it rejects an append. It is the highest position at
@@ -150,12 +150,14 @@ class TermTable:
         )
         if index == 0:
             return start
-        return LogPosition(self._terms[index - 1], min(position.end, self._run_end(index - 1)))
+        return LogPosition(
+            self._terms[index - 1], min(position.end, self._end_of_term_at_index(index - 1))
+        )
 
     def next_probe_position(self, hint: LogPosition) -> LogPosition | None:
         """Return the position from which the leader retries after a follower rejected an append.
 
-        `hint` is the follower's `latest_at_or_below`. If this log has entries of the hint's term, the
+        `hint` is the follower's `last_possible_match`. If this log has entries of the hint's term, the
         two logs match until that term ends in either of them, and that position is the result.
         Otherwise all the follower's entries of that term conflict, and the result is the end of this
         log's last lower term. The follower's next response then shows where the logs match. The result
@@ -170,14 +172,14 @@ class TermTable:
         if index < 0:
             return start
         term = self._terms[index]
-        run_end = self._run_end(index)
+        run_end = self._end_of_term_at_index(index)
         if term < hint.term:
             return LogPosition(term, run_end)
         if hint.end <= self._first_positions[index]:
             return LogPosition(self._terms[index - 1], self._first_positions[index])
         return LogPosition(term, min(hint.end, run_end))
 
-    def _run_end(self, index: int) -> Position:
+    def _end_of_term_at_index(self, index: int) -> Position:
         return (
             self._first_positions[index + 1]
             if index + 1 < len(self._first_positions)

@@ -87,16 +87,16 @@ class AppliedState(Generic[State, Record]):
         self._end_term = Term(0)
         self.failure: StateMachineFailed | None = None
         self._listeners: list[AppliedListener[State, Record]] = []
-        self._wake = Wakeup()
+        self._replay_wakeup = Wakeup()
         self._is_log_replaced = False
-        self._log_replacements = 0
+        self._log_replacement_count = 0
         self._needs_install = False
         """Whether the snapshot is damaged, so that replay must wait for a snapshot install."""
         self._snapshot_end = Position(0)
         self._is_snapshot_requested = False
         """Whether to save the intact state because the stored snapshot or applied log is damaged.
         """
-        self._bytes_since_snapshot = self._snapshot_size = 0
+        self._bytes_since_snapshot = self._snapshot_size_bytes = 0
         self._records_since_snapshot = 0
         self._task: Task[None] | None = None
 
@@ -121,7 +121,7 @@ class AppliedState(Generic[State, Record]):
 
     def wake(self) -> None:
         """Wake the replay task, for example because the commit position has advanced."""
-        self._wake.notify()
+        self._replay_wakeup.notify()
 
     def on_log_replaced(self) -> None:
         """Handle a snapshot install, by restoring the state from the new log's snapshot.
@@ -129,7 +129,7 @@ class AppliedState(Generic[State, Record]):
         The present state is kept instead if the new log contains the entries that produced it.
         """
         self._is_log_replaced = True
-        self._log_replacements += 1
+        self._log_replacement_count += 1
         self.wake()
 
     def save_snapshot_soon(self, through: Position) -> bool:
@@ -147,14 +147,14 @@ class AppliedState(Generic[State, Record]):
                 if self._is_log_replaced:
                     await self._restore_snapshot()
                 elif self._needs_install:
-                    await self._wake.wait()
+                    await self._replay_wakeup.wait()
                 elif self._is_snapshot_requested:
                     await self._save_snapshot()
                 elif self.end < self._group.commit_end:
                     await self._apply_chunk()
                     await asyncio.sleep(0)
                 else:
-                    await self._wake.wait()
+                    await self._replay_wakeup.wait()
         except Exception as error:
             self._on_failure(self.failure or self._record_failure(error))
             if is_defect(error):
@@ -178,11 +178,11 @@ class AppliedState(Generic[State, Record]):
         if self._matches_new_log():
             self._needs_install = self._is_log_replaced = False
             return
-        generation = self._log_replacements
+        generation = self._log_replacement_count
         try:
             loaded = await self._group.log.load_snapshot()
         except LogCorrupt:
-            if generation == self._log_replacements:
+            if generation == self._log_replacement_count:
                 group = self._group
                 if not group.log.needs_install and len(group.membership.replicas()) == 1:
                     raise
@@ -194,9 +194,9 @@ class AppliedState(Generic[State, Record]):
             return
         start = self._group.log.start.end
         state = self._machine.initial()
-        if loaded is not None and generation == self._log_replacements:
+        if loaded is not None and generation == self._log_replacement_count:
             state = await self._worker.run(partial(self._machine.restore, loaded[1]))
-        if generation != self._log_replacements:
+        if generation != self._log_replacement_count:
             return  # The log was replaced again. `_is_log_replaced` is set, so the loop retries.
         if loaded is None:
             invariant(start == 0, "a trimmed log has no snapshot", start=start)
@@ -215,12 +215,12 @@ class AppliedState(Generic[State, Record]):
 
     async def _apply_chunk(self) -> None:
         group = self._group
-        generation = self._log_replacements
+        generation = self._log_replacement_count
         begin = self.end
         end = group.commit_end
         if begin < group.log.start.end:
             # An install replaced the log. `on_log_replaced` follows once that is durable.
-            await self._wake.wait()
+            await self._replay_wakeup.wait()
             return
         try:
             frames = group.log.read_nowait(begin, end, self._limits.chunk_bytes)
@@ -229,7 +229,7 @@ class AppliedState(Generic[State, Record]):
         except LogCorrupt:
             await asyncio.sleep(REPAIR_PAUSE_MS / 1_000)
             return
-        if generation != self._log_replacements:
+        if generation != self._log_replacement_count:
             return
         entries, _ = self._codec.split(group.creation, frames)
         invariant(entries, "committed entries can not be read", begin=begin, end=end)
@@ -248,7 +248,8 @@ class AppliedState(Generic[State, Record]):
             listener.on_records_applied(records, self.state, self.end)
         # A large state is saved less often, or saving it would cost far more than its changes do.
         if (
-            self._bytes_since_snapshot >= max(self._limits.snapshot_bytes, self._snapshot_size)
+            self._bytes_since_snapshot
+            >= max(self._limits.snapshot_bytes, self._snapshot_size_bytes)
             or self._records_since_snapshot >= self._limits.snapshot_records
         ):
             await self._save_snapshot()
@@ -274,4 +275,4 @@ class AppliedState(Generic[State, Record]):
         except DiskFull:
             return  # Keep the log for now, and retry after another snapshot interval.
         self._snapshot_end = position.end
-        self._snapshot_size = len(data)
+        self._snapshot_size_bytes = len(data)

@@ -130,14 +130,14 @@ class StateMachineRuntime(Generic[State, Command, Record]):
         )
         self._applied.subscribe(self)
         self._command_queue: deque[_PendingCommand[Command]] = deque()
-        self._parked_batches: deque[_CommandBatch[Command]] = deque()
+        self._unanswered_batches: deque[_CommandBatch[Command]] = deque()
         self._apply_waiters: list[tuple[Position, Future[None]]] = []
-        self._speculation: _SpeculativeState[State] | None = None
-        self._established_at: tuple[Term, Position] | None = None
+        self._cached_speculative_state: _SpeculativeState[State] | None = None
+        self._first_commit_of_term: tuple[Term, Position] | None = None
         self._drain_scheduled = False
         self._stopped = False
-        self._confirmations: dict[Task[None], None] = {}
-        self._log_replacements = 0
+        self._read_barrier_tasks: dict[Task[None], None] = {}
+        self._log_replacement_count = 0
 
     # The public interface.
 
@@ -175,15 +175,15 @@ class StateMachineRuntime(Generic[State, Command, Record]):
     async def stop(self) -> None:
         """Stop replaying the log, and fail all pending commands and reads."""
         self._stopped = True
-        self._speculation = None
+        self._cached_speculative_state = None
         await self._applied.stop()
-        tasks = list(self._confirmations)
+        tasks = list(self._read_barrier_tasks)
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
         self._fail_queued_commands(self._not_leader_error())
-        while self._parked_batches:
-            self._fail_batch(self._parked_batches.popleft(), self._leadership_lost_error())
+        while self._unanswered_batches:
+            self._fail_batch(self._unanswered_batches.popleft(), self._leadership_lost_error())
         self._wake_apply_waiters()
 
     async def execute(self, command: Command, timeout_ms: float) -> object:
@@ -249,9 +249,9 @@ class StateMachineRuntime(Generic[State, Command, Record]):
 
     def on_role_changed(self, role: Role, term: Term, leader: NodeId | None) -> None:
         del leader
-        speculation = self._speculation
+        speculation = self._cached_speculative_state
         if speculation is not None and (role is not Role.LEADER or speculation.term != term):
-            self._speculation = None
+            self._cached_speculative_state = None
         self._schedule_drain()
 
     def on_leadership_established(self, term: Term) -> None:
@@ -263,8 +263,8 @@ class StateMachineRuntime(Generic[State, Command, Record]):
         self._applied.wake()
 
     def on_log_replaced(self) -> None:
-        self._log_replacements += 1
-        self._speculation = None
+        self._log_replacement_count += 1
+        self._cached_speculative_state = None
         self._applied.on_log_replaced()
 
     def on_membership_changed(self, membership: Membership, committed: bool) -> None:
@@ -283,7 +283,7 @@ class StateMachineRuntime(Generic[State, Command, Record]):
 
     def on_state_replaced(self, state: State, end: Position) -> None:
         del state, end
-        self._speculation = None
+        self._cached_speculative_state = None
         self._reply_to_applied_batches()
         self._wake_apply_waiters()
 
@@ -306,7 +306,7 @@ class StateMachineRuntime(Generic[State, Command, Record]):
             self._fail_queued_commands(self._applied.failure)
             return
         speculation = self._speculative_state()
-        if speculation is None or len(self._parked_batches) >= self._limits.parked_batches:
+        if speculation is None or len(self._unanswered_batches) >= self._limits.parked_batches:
             return  # This runs again once the leader is established or records are applied.
         self._decide_batch(speculation)
         if self._command_queue:
@@ -318,18 +318,23 @@ class StateMachineRuntime(Generic[State, Command, Record]):
         Return None until a new leader has replayed all entries of earlier terms.
         """
         term = self._group.term
-        if self._speculation is not None and self._speculation.term == term:
-            return self._speculation
+        if (
+            self._cached_speculative_state is not None
+            and self._cached_speculative_state.term == term
+        ):
+            return self._cached_speculative_state
         if not self._group.is_established_leader:
             return None
-        if self._established_at is None or self._established_at[0] != term:
-            self._established_at = (term, self._group.commit_end)
+        if self._first_commit_of_term is None or self._first_commit_of_term[0] != term:
+            self._first_commit_of_term = (term, self._group.commit_end)
         # Above that position, only this runtime appends data entries in this term, and it has
         # appended none yet.
-        if self._applied.end < self._established_at[1]:
+        if self._applied.end < self._first_commit_of_term[1]:
             return None
-        self._speculation = _SpeculativeState(term, self._applied.state, self._applied.end)
-        return self._speculation
+        self._cached_speculative_state = _SpeculativeState(
+            term, self._applied.state, self._applied.end
+        )
+        return self._cached_speculative_state
 
     def _decide_batch(self, speculation: _SpeculativeState[State]) -> None:
         """Pass the oldest queued commands to `decide`, and append their records as one log entry."""
@@ -364,7 +369,7 @@ class StateMachineRuntime(Generic[State, Command, Record]):
         if values:
             self._propose_batch(speculation, base, state, values, outcomes)
         elif outcomes:
-            self._start_confirmation(speculation, outcomes)
+            self._start_read_barrier_task(speculation, outcomes)
 
     def _propose_batch(
         self,
@@ -385,12 +390,12 @@ class StateMachineRuntime(Generic[State, Command, Record]):
         invariant(proposal.base == base, "an entry went elsewhere", base=proposal.base)
         speculation.state, speculation.end = state, proposal.end
         batch = _CommandBatch(proposal, outcomes)
-        self._parked_batches.append(batch)
+        self._unanswered_batches.append(batch)
         proposal.committed.add_done_callback(lambda done: self._on_proposal_ended(batch, done))
 
     def _on_proposal_ended(self, batch: _CommandBatch[Command], done: Future[None]) -> None:
         """Handle the commit of a batch's log entry, or fail its commands if the outcome is unknown."""
-        if batch not in self._parked_batches:
+        if batch not in self._unanswered_batches:
             return
         error = LeadershipLost(self._group.creation.group_id, batch.proposal.term)
         failure = error if done.cancelled() else done.exception()
@@ -399,9 +404,12 @@ class StateMachineRuntime(Generic[State, Command, Record]):
             self._applied.wake()
             self._reply_to_applied_batches()
             return
-        self._parked_batches.remove(batch)
-        if self._speculation is not None and self._speculation.term == batch.proposal.term:
-            self._speculation = None
+        self._unanswered_batches.remove(batch)
+        if (
+            self._cached_speculative_state is not None
+            and self._cached_speculative_state.term == batch.proposal.term
+        ):
+            self._cached_speculative_state = None
         self._fail_batch(batch, failure if isinstance(failure, Exception) else error)
         self._schedule_drain()
 
@@ -415,17 +423,17 @@ class StateMachineRuntime(Generic[State, Command, Record]):
             _CommandOutcome(outcome.pending, None, failure).reply()
 
     def _reply_to_applied_batches(self) -> None:
-        while self._parked_batches:
-            batch = self._parked_batches[0]
+        while self._unanswered_batches:
+            batch = self._unanswered_batches[0]
             if not batch.committed or self._applied.end < batch.proposal.end:
                 return
-            self._parked_batches.popleft()
+            self._unanswered_batches.popleft()
             for outcome in batch.outcomes:
                 outcome.reply()
             if self._command_queue:
                 self._schedule_drain()
 
-    def _start_confirmation(
+    def _start_read_barrier_task(
         self, speculation: _SpeculativeState[State], outcomes: list[_CommandOutcome[Command]]
     ) -> None:
         """Start a task that replies to commands which appended no records.
@@ -437,13 +445,13 @@ class StateMachineRuntime(Generic[State, Command, Record]):
             self._reply_after_read_barrier(speculation.term, speculation.end, outcomes),
             "confirmation of commands",
         )
-        self._confirmations[task] = None
-        task.add_done_callback(lambda done: self._on_confirmation_ended(outcomes, done))
+        self._read_barrier_tasks[task] = None
+        task.add_done_callback(lambda done: self._on_read_barrier_task_done(outcomes, done))
 
-    def _on_confirmation_ended(
+    def _on_read_barrier_task_done(
         self, outcomes: list[_CommandOutcome[Command]], task: Task[None]
     ) -> None:
-        del self._confirmations[task]
+        del self._read_barrier_tasks[task]
         if task.cancelled():  # The runtime is stopping, and the task has not replied.
             for outcome in outcomes:
                 _CommandOutcome(outcome.pending, None, self._not_leader_error()).reply()
@@ -452,7 +460,7 @@ class StateMachineRuntime(Generic[State, Command, Record]):
         self, term: Term, seen: Position, outcomes: list[_CommandOutcome[Command]]
     ) -> None:
         failure: Exception | None = None
-        replacements = self._log_replacements
+        replacements = self._log_replacement_count
         try:
             async with asyncio.timeout(self._limits.barrier_timeout_ms / 1_000):
                 await self._group.read_barrier()
@@ -460,7 +468,7 @@ class StateMachineRuntime(Generic[State, Command, Record]):
             self._check_running()
             # The entries below `seen` are those that the decision saw only if neither the term nor
             # the log has been replaced.
-            if self._group.term != term or self._log_replacements != replacements:
+            if self._group.term != term or self._log_replacement_count != replacements:
                 failure = self._not_leader_error()
         except TimeoutError:
             failure = self._not_leader_error()
@@ -498,10 +506,10 @@ class StateMachineRuntime(Generic[State, Command, Record]):
 
     def _on_machine_failed(self, failure: StateMachineFailed) -> None:
         """Fail everything that is pending, because the machine cannot continue on this node."""
-        self._speculation = None
+        self._cached_speculative_state = None
         self._fail_queued_commands(failure)
-        while self._parked_batches:
-            self._fail_batch(self._parked_batches.popleft(), self._leadership_lost_error())
+        while self._unanswered_batches:
+            self._fail_batch(self._unanswered_batches.popleft(), self._leadership_lost_error())
         self._wake_apply_waiters()
         if self._on_failure is not None:
             self._on_failure(failure)

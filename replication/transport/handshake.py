@@ -60,7 +60,7 @@ def build_hello(
     )
 
 
-def journal_position_in(hello: pb.Hello) -> PeerJournalPosition:
+def own_journal_position_in(hello: pb.Hello) -> PeerJournalPosition:
     """Return how far this node's journal was durable, according to the peer that sent this Hello."""
     return PeerJournalPosition(hello.heard_boot_id, hello.heard_lsn)
 

@@ -21,8 +21,8 @@ from replication.transport import wire
 from replication.transport.handshake import (
     build_hello,
     handshake_refusal_reason,
-    journal_position_in,
     membership_claim_in,
+    own_journal_position_in,
 )
 from replication.transport.identity import NodeIdentity
 from replication.transport.link import SERVICE
@@ -76,7 +76,7 @@ class _AppendReader:
         self._node_id = node_id
         self._handler = handler
         self._session = session
-        self._appends_left = _APPENDS_PER_TURN
+        self._appends_until_yield = _APPENDS_PER_TURN
 
     async def read(self, stream: ServerStream) -> None:
         """Handle incoming AppendEntries until the peer ends the stream or this node closes it.
@@ -89,15 +89,15 @@ class _AppendReader:
         ) is not None and not ended.done():
             offers = 0
             while rest and not ended.done():
-                is_refused = self._appends_left > 0
-                self._appends_left = _APPENDS_PER_TURN
+                is_refused = self._appends_until_yield > 0
+                self._appends_until_yield = _APPENDS_PER_TURN
                 await asyncio.sleep(_APPEND_RETRY_PAUSE_S if is_refused else 0)
                 before = len(rest)
-                rest = self._offer_appends(rest)
+                rest = self._pass_appends_to_handler(rest)
                 offers = offers + 1 if len(rest) == before else 0
                 if offers == _APPEND_ATTEMPTS_MAX:
                     offers = 0
-                    rest = self._offer_appends(rest[1:])
+                    rest = self._pass_appends_to_handler(rest[1:])
             await self._handler.wait_for_append_room()
 
     def _handle_message(self, data: bytes) -> Sequence[pb.AppendEntries] | None:
@@ -108,20 +108,22 @@ class _AppendReader:
         """
         if self._session.ended.done():
             return ()
-        rest = self._offer_appends(wire.parse(pb.AppendRequest(), data).appends)
+        rest = self._pass_appends_to_handler(wire.parse(pb.AppendRequest(), data).appends)
         return rest if rest or not self._handler.has_append_room() else None
 
-    def _offer_appends(self, appends: Sequence[pb.AppendEntries]) -> Sequence[pb.AppendEntries]:
+    def _pass_appends_to_handler(
+        self, appends: Sequence[pb.AppendEntries]
+    ) -> Sequence[pb.AppendEntries]:
         """Pass AppendEntries to the handler in order, and return those that are left.
 
         This stops early if the handler cannot accept one yet, or if the event loop must run other work.
         """
         for number, append in enumerate(appends):
-            if not self._appends_left or not self._handler.handle_append(
-                self._node_id, *wire.read_append(append)
+            if not self._appends_until_yield or not self._handler.handle_append(
+                self._node_id, *wire.read_append_entries(append)
             ):
                 return appends[number:]
-            self._appends_left -= 1
+            self._appends_until_yield -= 1
         return ()
 
 
@@ -163,12 +165,12 @@ class InboundStreams:
             nodes_only=True,
         )
 
-    def control_replies(self, node_id: NodeId) -> ControlReplyOutbox | None:
+    def control_reply_outbox(self, node_id: NodeId) -> ControlReplyOutbox | None:
         """Return the outbox for responses on the peer's control stream, or None if it has none."""
         current = self._control_sessions.get(node_id)
         return None if current is None else current[1]
 
-    def append_replies(self, node_id: NodeId) -> AppendReplyOutbox | None:
+    def append_reply_outbox(self, node_id: NodeId) -> AppendReplyOutbox | None:
         """Return the outbox for responses on the peer's append stream, or None if it has none."""
         current = self._append_sessions.get(node_id)
         return None if current is None else current[1]
@@ -188,7 +190,9 @@ class InboundStreams:
 
     async def _serve_control(self, stream: ServerStream) -> None:
         node_id = self._check_hello((await self._receive_hello(stream, pb.ControlRequest())).hello)
-        await stream.send(pb.ControlResponse(hello=self._hello_to(node_id)).SerializeToString())
+        await stream.send(
+            pb.ControlResponse(hello=self._build_hello_for(node_id)).SerializeToString()
+        )
         replies = ControlReplyOutbox(self._settings.replies_queue_messages_max)
         session = _InboundSession(replies)
         self._end_older_session(self._control_sessions.get(node_id))
@@ -210,7 +214,9 @@ class InboundStreams:
 
     async def _serve_append(self, stream: ServerStream) -> None:
         node_id = self._check_hello((await self._receive_hello(stream, pb.AppendRequest())).hello)
-        await stream.send(pb.AppendResponse(hello=self._hello_to(node_id)).SerializeToString())
+        await stream.send(
+            pb.AppendResponse(hello=self._build_hello_for(node_id)).SerializeToString()
+        )
         replies = AppendReplyOutbox(self._settings.replies_queue_messages_max)
         session = _InboundSession(replies)
         self._end_older_session(self._append_sessions.get(node_id))
@@ -224,9 +230,9 @@ class InboundStreams:
 
     async def _serve_bulk(self, stream: ServerStream) -> None:
         node_id = self._check_hello((await self._receive_hello(stream, pb.BulkRequest())).hello)
-        await stream.send(pb.BulkResponse(hello=self._hello_to(node_id)).SerializeToString())
+        await stream.send(pb.BulkResponse(hello=self._build_hello_for(node_id)).SerializeToString())
         try:
-            await self._handler.receive_install(node_id, _BulkServer(stream))
+            await self._handler.receive_install(node_id, _InstallReceiverStream(stream))
         except (wire.ProtocolError, LogCorrupt) as error:
             raise _data_loss_error(error) from error
 
@@ -236,8 +242,8 @@ class InboundStreams:
         request = wire.parse(pb.ControlRequest(), data)
         if request.HasField("heartbeat"):
             heartbeat = heartbeat_from_proto(request.heartbeat)
-            replies.put_answer(self._handler.handle_heartbeat(node_id, heartbeat))
-        for group_id, message in wire.read_control(request):
+            replies.put_heartbeat_response(self._handler.handle_heartbeat(node_id, heartbeat))
+        for group_id, message in wire.read_control_request(request):
             self._handler.on_message(node_id, group_id, message)
         for announcement in request.announcements:
             self._handler.on_announcement(announcement_from_proto(announcement))
@@ -281,13 +287,13 @@ class InboundStreams:
                 f"node {node_id} is heard from another process: two run on one data directory, or "
                 "on a copy of it"
             )
-        reason = reason or self._handler.check_own_journal(journal_position_in(hello))
+        reason = reason or self._handler.check_own_journal(own_journal_position_in(hello))
         if reason is not None:
             self._handler.on_handshake_refused(node_id, reason)
             raise CallFailed(StatusCode.FAILED_PRECONDITION, reason)
         return node_id
 
-    def _hello_to(self, node_id: NodeId) -> pb.Hello:
+    def _build_hello_for(self, node_id: NodeId) -> pb.Hello:
         return build_hello(self._identity, heard=self._handler.journal_position_of(node_id))
 
     @staticmethod
@@ -337,7 +343,7 @@ def _data_loss_error(error: Exception) -> CallFailed:
     return CallFailed(StatusCode.DATA_LOSS, str(error))
 
 
-class _BulkServer:
+class _InstallReceiverStream:
     """Receives the chunks of one snapshot install from a gRPC stream, and sends progress back."""
 
     def __init__(self, stream: ServerStream) -> None:

@@ -23,7 +23,7 @@ from replication.transport import wire
 from replication.transport.handshake import (
     build_hello,
     handshake_refusal_reason,
-    journal_position_in,
+    own_journal_position_in,
 )
 from replication.transport.identity import NodeIdentity
 from replication.transport.messages import (
@@ -66,8 +66,8 @@ class PeerLink:
         self.appends = AppendOutbox(
             settings.append_queue_bytes_max, settings.append_message_bytes_max
         )
-        self.control_up = False
-        self.appends_up = False
+        self.is_control_stream_up = False
+        self.is_append_stream_up = False
         self._identity = identity
         self._network = network
         self._addresses = addresses
@@ -78,14 +78,17 @@ class PeerLink:
         self._stream_tasks: list[asyncio.Task[None]] = []
         self._control_stream: ClientStream | None = None
         self._append_stream: ClientStream | None = None
-        self._prefers_fallback = False
+        self._try_fallback_address_next = False
         """Whether to try the fallback address next. Each failed handshake flips this flag."""
         self._stopping = False
         self._reconnect_requested = asyncio.Event()
 
     def start(self) -> None:
         """Open the streams to the peer in the background, and reopen them whenever they break."""
-        for work, name in ((self._run_control(), "control"), (self._run_appends(), "append")):
+        for work, name in (
+            (self._keep_control_stream_open(), "control"),
+            (self._keep_append_stream_open(), "append"),
+        ):
             task = self._tasks.start(work, f"{name} stream to node {self.node_id}")
             if task is not None:
                 self._stream_tasks.append(task)
@@ -106,9 +109,9 @@ class PeerLink:
         self._reconnect_requested.set()
         self._reconnect_requested.clear()
 
-    async def open_bulk(self) -> BulkSender:
+    async def open_install_stream(self) -> BulkSender:
         """Open a stream for one snapshot install. Raises CallFailed."""
-        reached = self._prepare_call()
+        reached = self._prepare_channel_and_hello()
         if reached is None:
             raise CallFailed(
                 StatusCode.UNAVAILABLE, f"the address of node {self.node_id} is not known"
@@ -121,18 +124,20 @@ class PeerLink:
             stream.cancel()
             await channel.close()
             raise
-        return _BulkClient(stream, channel, self._tasks)
+        return _InstallSenderStream(stream, channel, self._tasks)
 
     # -- the life of a stream ----------------------------------------------------------------
 
-    def _prepare_call(self) -> tuple[NetworkChannel, pb.Hello] | None:
+    def _prepare_channel_and_hello(self) -> tuple[NetworkChannel, pb.Hello] | None:
         """Return a channel to the peer and the Hello to send, or None if the peer's address is unknown.
 
         The Hello calls the peer a member of this cluster only if the peer itself registered the
         address.
         """
         fallback = (
-            self._addresses.fallback_address_of(self.node_id) if self._prefers_fallback else None
+            self._addresses.fallback_address_of(self.node_id)
+            if self._try_fallback_address_next
+            else None
         )
         address = fallback or self._addresses.address_of(self.node_id)
         if address is None:
@@ -146,10 +151,10 @@ class PeerLink:
         )
         return self._network.connect(address, self.node_id), hello
 
-    async def _run_control(self) -> None:
+    async def _keep_control_stream_open(self) -> None:
         await self._stay_connected(self._run_control_session)
 
-    async def _run_appends(self) -> None:
+    async def _keep_append_stream_open(self) -> None:
         await self._stay_connected(self._run_append_session)
 
     async def _stay_connected(
@@ -158,7 +163,7 @@ class PeerLink:
         """Run one stream through the callback `session`, and reconnect with backoff whenever it ends."""
         pause_ms = self._settings.backoff_min_ms
         while not self._stopping:
-            reached = self._prepare_call()
+            reached = self._prepare_channel_and_hello()
             if reached is not None:
                 channel, hello = reached
                 try:
@@ -189,7 +194,7 @@ class PeerLink:
             await self._exchange_hellos(stream, request, pb.ControlResponse())
             greeted = True
             self.control.clear()
-            self.control_up = True
+            self.is_control_stream_up = True
             self._handler.on_peer_connected(self.node_id)
             await self._send_and_receive(stream, self.control, self._read_control_responses(stream))
         except (CallFailed, TimeoutError, wire.ProtocolError):
@@ -197,10 +202,10 @@ class PeerLink:
         finally:
             stream.cancel()
             self._control_stream = None
-            self.control_up = False
+            self.is_control_stream_up = False
             self.control.clear()
             if not greeted:
-                self._prefers_fallback = not self._prefers_fallback
+                self._try_fallback_address_next = not self._try_fallback_address_next
             if self._append_stream is not None:
                 self._append_stream.cancel()
         return greeted
@@ -214,7 +219,7 @@ class PeerLink:
             await self._exchange_hellos(stream, request, pb.AppendResponse())
             greeted = True
             self.appends.clear()
-            self.appends_up = True
+            self.is_append_stream_up = True
             self._handler.on_append_stream_up(self.node_id)
             await self._send_and_receive(
                 stream, self.appends, receive_each(stream, self._handle_append_responses)
@@ -224,7 +229,7 @@ class PeerLink:
         finally:
             stream.cancel()
             self._append_stream = None
-            self.appends_up = False
+            self.is_append_stream_up = False
             self.appends.clear()
             if greeted:
                 self._handler.on_append_stream_lost(self.node_id)
@@ -253,7 +258,7 @@ class PeerLink:
         hello = wire.parse(response, data).hello
         known = self._handler.directories_of(self.node_id)
         reason = handshake_refusal_reason(hello, self._identity, self.node_id, known)
-        reason = reason or self._handler.check_own_journal(journal_position_in(hello))
+        reason = reason or self._handler.check_own_journal(own_journal_position_in(hello))
         if reason is not None:
             self._handler.on_handshake_refused(self.node_id, reason)
             raise CallFailed(StatusCode.FAILED_PRECONDITION, reason)
@@ -295,7 +300,7 @@ class PeerLink:
             self._handler.on_message(self.node_id, group_id, message)
 
 
-class _BulkClient:
+class _InstallSenderStream:
     """Sends the chunks of one snapshot install on a gRPC stream, and receives the follower's progress."""
 
     def __init__(self, stream: ClientStream, channel: NetworkChannel, tasks: TaskOwner) -> None:

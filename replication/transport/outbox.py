@@ -74,7 +74,7 @@ class ControlOutbox(PeerOutbox):
             heartbeat_to_proto(self._heartbeat, request.heartbeat)
             self._heartbeat = None
         for _ in range(min(len(self._messages), _MESSAGES_PER_SEND)):
-            wire.add_control(request, *self._messages.popleft())
+            wire.add_to_control_request(request, *self._messages.popleft())
         for group_id in list(self._announcements)[:_MESSAGES_PER_SEND]:
             announcement_to_proto(self._announcements.pop(group_id), request.announcements.add())
         return request.SerializeToString()
@@ -94,7 +94,7 @@ class ControlReplyOutbox(PeerOutbox):
         self._answer: HeartbeatAnswer | None = None
         self._messages: deque[tuple[GroupId, wire.ControlReply]] = deque()
 
-    def put_answer(self, answer: HeartbeatAnswer) -> None:
+    def put_heartbeat_response(self, answer: HeartbeatAnswer) -> None:
         self._answer = answer
         self._schedule_send()
 

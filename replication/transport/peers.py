@@ -74,7 +74,7 @@ class PeerConnections:
         self._handler = handler
         self._tasks = TaskOwner(on_failure, handles_defects=True)
         self._links: dict[NodeId, PeerLink] = {}
-        self._inbound = InboundStreams(
+        self._inbound_streams = InboundStreams(
             identity, settings, handler, self._tasks, self._on_peer_contact
         )
         self._outboxes_to_flush: dict[NodeId, StreamOutbox] = {}
@@ -83,12 +83,12 @@ class PeerConnections:
 
     def services(self) -> Sequence[Service]:
         """Return the services that the node must offer to its peers."""
-        return (self._inbound.service(),)
+        return (self._inbound_streams.service(),)
 
     def start(self) -> None:
         """Accept incoming streams and connect to every neighbour."""
         self._running = True
-        self._inbound.open()
+        self._inbound_streams.open()
         self.refresh_links()
 
     def refresh_links(self) -> None:
@@ -117,7 +117,7 @@ class PeerConnections:
     async def stop(self) -> None:
         """Close all streams."""
         self._running = False
-        self._inbound.close()
+        self._inbound_streams.close()
         for link in list(self._links.values()):
             await link.stop()
         await self._tasks.stop()
@@ -125,7 +125,7 @@ class PeerConnections:
     def queues(self) -> dict[NodeId, PeerLinkStatus]:
         """Return, for each peer, whether it is connected and how many bytes of entries wait for it."""
         return {
-            node_id: PeerLinkStatus(link.control_up, link.appends.queued_bytes)
+            node_id: PeerLinkStatus(link.is_control_stream_up, link.appends.queued_bytes)
             for node_id, link in self._links.items()
         }
 
@@ -143,18 +143,18 @@ class PeerConnections:
         match message:
             case VoteRequest() | TimeoutNow() | LeadershipProbe():
                 link = self._links.get(node_id)
-                if link is not None and link.control_up:
+                if link is not None and link.is_control_stream_up:
                     link.control.put(group_id, message)
             case AppendEntries():
                 if message.entries:
                     raise_violation("entries are sent with their frames", group_id=group_id)
                 self.send_entries(node_id, group_id, message, b"")
             case VoteResponse() | LeadershipEcho():
-                replies = self._inbound.control_replies(node_id)
+                replies = self._inbound_streams.control_reply_outbox(node_id)
                 if replies is not None:
                     replies.put(group_id, message)
             case AppendEntriesResponse():
-                answers = self._inbound.append_replies(node_id)
+                answers = self._inbound_streams.append_reply_outbox(node_id)
                 if answers is not None:
                     answers.put(group_id, message)
                     self._outboxes_to_flush[node_id] = answers
@@ -176,7 +176,7 @@ class PeerConnections:
         sent.
         """
         link = self._links.get(node_id)
-        if link is not None and link.appends_up:
+        if link is not None and link.is_append_stream_up:
             link.appends.put(group_id, message, frames, at_once=at_once)
 
     def flush_responses(self) -> None:
@@ -187,12 +187,12 @@ class PeerConnections:
     def can_send_entries(self, node_id: NodeId | None) -> bool:
         """Return whether the append stream to the peer is up and its queue has room."""
         link = None if node_id is None else self._links.get(node_id)
-        return link is not None and link.appends_up and not link.appends.is_full
+        return link is not None and link.is_append_stream_up and not link.appends.is_full
 
     def is_append_stream_up(self, node_id: NodeId) -> bool:
         """Return whether the append stream to the peer is up."""
         link = self._links.get(node_id)
-        return link is not None and link.appends_up
+        return link is not None and link.is_append_stream_up
 
     def has_room(self, node_id: NodeId) -> bool:
         """Return False if a sender must wait because the queue of entries for the peer is full.
@@ -201,7 +201,7 @@ class PeerConnections:
         queued.
         """
         link = self._links.get(node_id)
-        return link is None or not link.appends_up or not link.appends.is_full
+        return link is None or not link.is_append_stream_up or not link.appends.is_full
 
     def call_when_room(self, node_id: NodeId, resume: Callable[[], None]) -> None:
         """Call `resume` once, when the queue of entries for the peer is no longer full.
@@ -213,19 +213,19 @@ class PeerConnections:
     def send_heartbeat(self, node_id: NodeId, heartbeat: Heartbeat) -> None:
         """Queue a heartbeat ahead of all other control messages."""
         link = self._links.get(node_id)
-        if link is not None and link.control_up:
+        if link is not None and link.is_control_stream_up:
             link.control.put_heartbeat(heartbeat)
 
     def announce(self, announcements: Sequence[Announcement], to: NodeId | None = None) -> None:
         """Send leader announcements to all connected peers, or only to the peer `to`."""
         for node_id, link in self._links.items():
-            if link.control_up and to in {None, node_id}:
+            if link.is_control_stream_up and to in {None, node_id}:
                 for announcement in announcements:
                     link.control.announce(announcement)
 
-    async def open_bulk(self, node_id: NodeId) -> BulkSender:
+    async def open_install_stream(self, node_id: NodeId) -> BulkSender:
         """Open a stream for one snapshot install. Raises CallFailed or TimeoutError."""
         link = self._links.get(node_id)
         if link is None:
             raise CallFailed(StatusCode.UNAVAILABLE, f"node {node_id} is not known")
-        return await link.open_bulk()
+        return await link.open_install_stream()

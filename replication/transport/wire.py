@@ -50,7 +50,9 @@ def parse(message: T, data: bytes) -> T:
     return message
 
 
-def add_control(request: pb.ControlRequest, group_id: GroupId, message: ControlMessage) -> None:
+def add_to_control_request(
+    request: pb.ControlRequest, group_id: GroupId, message: ControlMessage
+) -> None:
     """Add a VoteRequest, TimeoutNow or LeadershipProbe to a protobuf ControlRequest."""
     match message:
         case VoteRequest():
@@ -63,7 +65,7 @@ def add_control(request: pb.ControlRequest, group_id: GroupId, message: ControlM
             assert_never(message)
 
 
-def read_control(request: pb.ControlRequest) -> list[tuple[GroupId, Message]]:
+def read_control_request(request: pb.ControlRequest) -> list[tuple[GroupId, Message]]:
     """Return the Raft messages in a control request, each with its group id."""
     return [
         *((GroupId(m.group_id), mapping.vote_request_from_proto(m)) for m in request.vote_requests),
@@ -116,7 +118,7 @@ def _varint(value: int) -> bytes:
     return bytes(encoded)
 
 
-def read_append(wire: pb.AppendEntries) -> tuple[GroupId, AppendEntries, bytes]:
+def read_append_entries(wire: pb.AppendEntries) -> tuple[GroupId, AppendEntries, bytes]:
     """Split a protobuf AppendEntries into its group id, its Raft fields and its unchecked entry bytes."""
     return GroupId(wire.group_id), mapping.append_entries_from_proto(wire), wire.entries
 

@@ -13,8 +13,8 @@ from replication.types import (
     NodeId,
     Replica,
     ReplicaId,
+    interned_replica,
     join_128_bits,
-    shared_replica,
     sorted_membership,
     split_128_bits,
 )
@@ -78,7 +78,7 @@ def membership_to_proto(value: Membership, message: pb.Membership | None = None)
 
 def replica_from_proto(message: pb.Replica) -> Replica:
     """The inverse."""
-    return shared_replica(
+    return interned_replica(
         ReplicaId(message.replica_id),
         NodeId(message.node_id),
         DirectoryId(join_128_bits(message.directory_id_high, message.directory_id_low)),

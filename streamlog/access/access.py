@@ -91,7 +91,7 @@ class Access:
         if self._is_authentication_on or self._ports.audit is not None:
             self._tasks.start(
                 run_periodically(
-                    self._flush_audit_and_idle_quotas, lambda: AGGREGATION_INTERVAL_MS
+                    self._flush_audit_and_drop_idle_buckets, lambda: AGGREGATION_INTERVAL_MS
                 ),
                 "audit",
             )
@@ -134,9 +134,9 @@ class Access:
             _LOG.warning("no_admin", extra={"reason": _ADMIN_FILE_IGNORED_MESSAGE})
 
     async def _end_expired_streams(self) -> None:
-        self.control.check_streams()
+        self.control.end_revoked_streams()
 
-    async def _flush_audit_and_idle_quotas(self) -> None:
+    async def _flush_audit_and_drop_idle_buckets(self) -> None:
         self.audit.flush()
         self.quotas.drop_idle_buckets()
 

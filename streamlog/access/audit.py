@@ -48,8 +48,8 @@ class AccessAudit:
     ) -> None:
         self._node_id = node_id
         self._clock = clock
-        self._sink = write
-        self._repeats: dict[tuple[str, str], Counter[_Fields]] = {}
+        self._write_event = write
+        self._repeat_counts: dict[tuple[str, str], Counter[_Fields]] = {}
 
     def record_login(self, call: IncomingCall, principal: str, mechanism: str, key_id: str) -> None:
         """Record a successful login."""
@@ -74,7 +74,7 @@ class AccessAudit:
         self, call: IncomingCall, request: Message | Mapping[str, object], outcome: str
     ) -> None:
         """Record an administrative request and its outcome, unless the request was only a dry run."""
-        if self._sink is not None and not any(
+        if self._write_event is not None and not any(
             getattr(request, preview, False) for preview in ("validate_only", "dry_run")
         ):
             fields = _event_fields(call, principal=str(call.principal), method=call.method)
@@ -82,8 +82,8 @@ class AccessAudit:
 
     def flush(self) -> None:
         """Write how often each login or denial was repeated since the last flush, and start over."""
-        repeats = self._repeats
-        self._repeats = {}
+        repeats = self._repeat_counts
+        self._repeat_counts = {}
         for (event, _), counts in repeats.items():
             for fields, count in counts.items():
                 if count:
@@ -94,7 +94,7 @@ class AccessAudit:
     ) -> bool:
         """Write the event, or only count it if it is a repeat. Return whether it was written."""
         fields = _event_fields(call, principal=principal, **values)
-        counts = self._repeats.setdefault((event, principal), Counter())
+        counts = self._repeat_counts.setdefault((event, principal), Counter())
         if fields in counts or len(counts) >= DISTINCT_EVENTS_MAX:
             counts[fields if fields in counts else (("principal", principal),)] += 1
             return False
@@ -103,10 +103,10 @@ class AccessAudit:
         return True
 
     def _write(self, event: str, fields: _Fields, **more: object) -> None:
-        if self._sink is not None:
+        if self._write_event is not None:
             moment = datetime.fromtimestamp(self._clock.wall_ms() / 1_000, UTC)
             time = moment.isoformat(timespec="milliseconds").replace("+00:00", "Z")
-            self._sink(
+            self._write_event(
                 {"time": time, "event": event, "node_id": self._node_id, **dict(fields), **more}
             )
 

@@ -91,7 +91,7 @@ class Authenticator:
         self._audit = audit
         self._jwt_cache: dict[bytes, tuple[JwtClaims, int]] = {}
         """The claims and the length of each verified token, by its hash and oldest first."""
-        self._jwt_characters = 0
+        self._cached_jwt_characters = 0
         self._audited_logins: dict[tuple[str, str, str, str], None] = {}
         self.is_ready = False
         """Whether the metadata includes all revocations made while the node was down."""
@@ -111,7 +111,7 @@ class Authenticator:
         An invalid token is refused even if the certificate is valid.
         """
         if not has_credentials(call):
-            raise self.audited_refusal(
+            raise self.audit_and_build_login_error(
                 call, "no credentials", public_reason=Reason.AUTHENTICATION_REQUIRED
             )
         self.check_ready()
@@ -119,7 +119,9 @@ class Authenticator:
         if not call.authorization:
             identity = AuthenticatedUser(call.principal.name, "certificate")
         elif scheme.lower() != "bearer" or not token.isascii():
-            raise self.audited_refusal(call, "the authorization header is not a bearer token")
+            raise self.audit_and_build_login_error(
+                call, "the authorization header is not a bearer token"
+            )
         elif token.startswith(SESSION_TOKEN_PREFIX):
             return self._identify_by_session_token(call, token)
         elif token.startswith(API_KEY_PREFIX):
@@ -128,7 +130,7 @@ class Authenticator:
             identity = await self._identify_by_jwt(call, token)
         return self._verify_and_audit(call, identity)
 
-    def identify_signer(
+    def identify_by_signature(
         self, call: IncomingCall, signature: SharedAccessSignature
     ) -> AuthenticatedUser:
         """Authenticate a Service Bus client by a shared access signature made with an API key.
@@ -138,15 +140,17 @@ class Authenticator:
         """
         self.check_ready()
         if (key := self._view.policy.api_keys.get(signature.key_id)) is None:
-            raise self.audited_refusal(call, "there is no such API key")
-        if not signature.is_made_with(key):
-            raise self.audited_refusal(call, f"wrong signature for the {key.key}", key.user)
+            raise self.audit_and_build_login_error(call, "there is no such API key")
+        if not signature.is_signed_with(key):
+            raise self.audit_and_build_login_error(
+                call, f"wrong signature for the {key.key}", key.user
+            )
         if not key.shared_access:
-            raise self.audited_refusal(
+            raise self.audit_and_build_login_error(
                 call, f"the {key.key} was created without shared access", key.user
             )
         if signature.expires_at_ms <= self._clock.wall_ms():
-            raise self.audited_refusal(
+            raise self.audit_and_build_login_error(
                 call, f"the signature of the {key.key} has expired", key.user
             )
         return self._verify_and_audit(call, AuthenticatedUser(key.user, _SIGNATURE_MECHANISM, key))
@@ -160,7 +164,7 @@ class Authenticator:
         if (
             login := (call.peer, identity.user, identity.mechanism, key_id)
         ) not in self._audited_logins:
-            _put_bounded(self._audited_logins, login, None)
+            _put_evicting_oldest(self._audited_logins, login, None)
             self._audit.record_login(call, USER_PREFIX + identity.user, identity.mechanism, key_id)
         return identity
 
@@ -171,25 +175,27 @@ class Authenticator:
         match identity.credential:
             case JwtClaims() as claims:
                 if claims.expires_at_ms <= self._clock.wall_ms():
-                    raise self.audited_refusal(
+                    raise self.audit_and_build_login_error(
                         call, "the JWT has expired", user, Reason.SESSION_EXPIRED
                     )
                 if not claims.is_trusted():
                     why = "the key of the JWT was withdrawn"
-                    raise self.audited_refusal(call, why, user, Reason.SESSION_EXPIRED)
+                    raise self.audit_and_build_login_error(call, why, user, Reason.SESSION_EXPIRED)
             case _ if user not in policy.users:
-                raise self.audited_refusal(call, "there is no such user", user)
+                raise self.audit_and_build_login_error(call, "there is no such user", user)
             case ScramCredential() as credential:
                 if credential not in policy.users[user].credentials:
-                    raise self.audited_refusal(call, "the password was changed", user)
+                    raise self.audit_and_build_login_error(call, "the password was changed", user)
             case ApiKey() as proved:
                 key = policy.api_keys.get(proved.key_id)
                 if key is None or (key.user, key.token_hash) != (user, proved.token_hash):
-                    raise self.audited_refusal(call, f"the {proved.key} was deleted", user)
+                    raise self.audit_and_build_login_error(
+                        call, f"the {proved.key} was deleted", user
+                    )
                 if key.expires_at_ms and key.expires_at_ms <= self._clock.wall_ms():
-                    raise self.audited_refusal(call, f"the {key.key} has expired", user)
+                    raise self.audit_and_build_login_error(call, f"the {key.key} has expired", user)
                 if identity.mechanism == _SIGNATURE_MECHANISM and not key.shared_access:
-                    raise self.audited_refusal(
+                    raise self.audit_and_build_login_error(
                         call, f"the {key.key} has lost its shared access", user
                     )
 
@@ -207,7 +213,7 @@ class Authenticator:
         text = f"{SESSION_TOKEN_PREFIX}{credential.mechanism}:{user}:{expiry_ms}"
         return f"{text}:{self._session_mac(text, credential)}"
 
-    def audited_refusal(
+    def audit_and_build_login_error(
         self,
         call: IncomingCall,
         why: str,
@@ -233,9 +239,9 @@ class Authenticator:
         credential = self.credential_of(user, mechanism)
         if not hmac.compare_digest(mac, self._session_mac(text, credential)) or credential is None:
             why = "the session token was issued by another process or for an old password"
-            raise self.audited_refusal(call, why, public_reason=Reason.SESSION_EXPIRED)
+            raise self.audit_and_build_login_error(call, why, public_reason=Reason.SESSION_EXPIRED)
         if int(expiry_ms) <= self._clock.monotonic_ms():
-            raise self.audited_refusal(
+            raise self.audit_and_build_login_error(
                 call, "the session has expired", user, Reason.SESSION_EXPIRED
             )
         return AuthenticatedUser(user, mechanism, credential)
@@ -244,14 +250,16 @@ class Authenticator:
         hashed = token_hash(token)
         key = self._view.policy.api_keys.get(token.removeprefix(API_KEY_PREFIX).partition("_")[0])
         if key is None:
-            raise self.audited_refusal(call, "there is no such API key")
+            raise self.audit_and_build_login_error(call, "there is no such API key")
         if not hmac.compare_digest(hashed, key.token_hash):
-            raise self.audited_refusal(call, f"wrong secret for the {key.key}", key.user)
+            raise self.audit_and_build_login_error(
+                call, f"wrong secret for the {key.key}", key.user
+            )
         return AuthenticatedUser(key.user, "API key", key)
 
     async def _identify_by_jwt(self, call: IncomingCall, token: str) -> AuthenticatedUser:
         if self._verify_jwt is None:
-            raise self.audited_refusal(
+            raise self.audit_and_build_login_error(
                 call, "the token is not an API key, and oidc.issuer is not set"
             )
         claims, _ = self._jwt_cache.get(hashed := token_hash(token), (None, 0))
@@ -259,26 +267,28 @@ class Authenticator:
             try:
                 claims = await self._verify_jwt(token, self._clock.wall_ms())
             except TokenExpired as error:
-                raise self.audited_refusal(
+                raise self.audit_and_build_login_error(
                     call, str(error), public_reason=Reason.SESSION_EXPIRED
                 ) from None
             except TokenRefused as error:
-                raise self.audited_refusal(call, str(error)) from None
+                raise self.audit_and_build_login_error(call, str(error)) from None
             except KeysUnavailable as error:
                 public_reason = Reason.AUTHENTICATION_UNAVAILABLE
-                raise self.audited_refusal(call, str(error), public_reason=public_reason) from None
+                raise self.audit_and_build_login_error(
+                    call, str(error), public_reason=public_reason
+                ) from None
             self._cache_jwt(hashed, claims, len(token))
         return AuthenticatedUser(OIDC_PREFIX + claims.user, "OIDC", claims)
 
     def _cache_jwt(self, hashed: bytes, claims: JwtClaims, characters: int) -> None:
         if hashed not in self._jwt_cache:
-            self._jwt_characters += characters
+            self._cached_jwt_characters += characters
         self._jwt_cache[hashed] = claims, characters
         while (
             len(self._jwt_cache) > CACHE_ENTRIES_MAX
-            or self._jwt_characters > CACHED_JWT_CHARACTERS_MAX
+            or self._cached_jwt_characters > CACHED_JWT_CHARACTERS_MAX
         ):
-            self._jwt_characters -= self._jwt_cache.pop(next(iter(self._jwt_cache)))[1]
+            self._cached_jwt_characters -= self._jwt_cache.pop(next(iter(self._jwt_cache)))[1]
 
 
 def has_credentials(call: IncomingCall) -> bool:
@@ -286,7 +296,7 @@ def has_credentials(call: IncomingCall) -> bool:
     return bool(call.authorization) or call.principal.kind is PrincipalKind.USER
 
 
-def _put_bounded(memory: dict[KeyT, ValueT], key: KeyT, value: ValueT) -> None:
+def _put_evicting_oldest(memory: dict[KeyT, ValueT], key: KeyT, value: ValueT) -> None:
     if len(memory) >= CACHE_ENTRIES_MAX:
         del memory[next(iter(memory))]
     memory[key] = value

@@ -72,8 +72,8 @@ class AccessControl:
         self._quotas = quotas
         self._audit = audit
         self._streams: dict[_UserStream, None] = {}
-        self._stream_counts: Counter[str] = Counter()
-        view.on_policy_changed(partial(self.check_streams, rights=True))
+        self._stream_count_by_user: Counter[str] = Counter()
+        view.on_policy_changed(partial(self.end_revoked_streams, rights=True))
 
     def wrap_service(self, service: Service) -> Service:
         """Return a copy of the service whose methods enforce their access rules.
@@ -96,24 +96,24 @@ class AccessControl:
         admit = partial(self._identify_caller, service.name) if self._is_login_required else None
         return replace(service, unary=unary, streams=streams, admit=admit)
 
-    def check_streams(self, *, rights: bool = False) -> None:
+    def end_revoked_streams(self, *, rights: bool = False) -> None:
         """End the streams whose login is no longer valid. With `rights`, also recheck the ACLs."""
         for stream in self._streams:
             if stream.refusal is None:
                 try:
                     self._authenticator.verify(stream.call, stream.permit.identity)
                     if rights:
-                        stream.permit.check_again()
+                        stream.permit.recheck_permissions()
                 except StreamlogError as error:
                     stream.end(to_call_failed(error))
 
-    def _is_exempt(self, rule: AccessRule, call: IncomingCall) -> bool:
+    def _is_exempt_from_checks(self, rule: AccessRule, call: IncomingCall) -> bool:
         if rule.callers is AllowedCallers.ANYBODY or call.principal.kind is PrincipalKind.NODE:
             return True
         return not self._is_login_required and not has_credentials(call)
 
     async def _identify_caller(self, service: str, call: IncomingCall) -> str:
-        if self._is_exempt(RULES[service][call.method.rpartition("/")[2]], call):
+        if self._is_exempt_from_checks(RULES[service][call.method.rpartition("/")[2]], call):
             return str(call.principal) if call.principal.kind is PrincipalKind.NODE else ""
         try:
             return (await self._authenticator.identify(call)).user
@@ -163,7 +163,7 @@ class AccessControl:
             amounts = {QuotaKind.CHANGE: 1, QuotaKind.PRODUCE: size_bytes, QuotaKind.FETCH: 0}
             await quotas.take_or_refuse(user, rule.quota_kind, amounts[rule.quota_kind])
 
-    async def _wait_for_quota_in_poll(self, permit: UserPermit, poll: ReceiveRequest) -> bool:
+    async def _wait_for_quota_in_long_poll(self, permit: UserPermit, poll: ReceiveRequest) -> bool:
         """Wait until the user's quotas allow a long-polling Receive, and reduce its `wait_ms` to match.
 
         Return False if the poll's whole time passed before the quotas allowed it.
@@ -181,7 +181,7 @@ class AccessControl:
     async def _serve_unary(
         self, rule: AccessRule, handler: UnaryHandler, call: IncomingCall, request: bytes
     ) -> bytes:
-        if self._is_exempt(rule, call):
+        if self._is_exempt_from_checks(rule, call):
             return await handler(call, request)
         try:
             original_call, (call, permit) = call, await self._authenticate(rule, call)
@@ -189,7 +189,7 @@ class AccessControl:
             user = permit.identity.user
             if self._quotas.has_quota(user):
                 if (poll := _parse_if_long_poll(call, request)) is not None:
-                    has_turn = await self._wait_for_quota_in_poll(permit, poll)
+                    has_turn = await self._wait_for_quota_in_long_poll(permit, poll)
                     request = poll.SerializeToString()
                 else:
                     await self._wait_for_quota(rule, original_call, user, len(request))
@@ -203,7 +203,7 @@ class AccessControl:
                 rule.quota_kind is QuotaKind.FETCH
             ):  # A long poll may outlast a login or a permission.
                 self._authenticator.verify(call, permit.identity)
-                permit.check_again()
+                permit.recheck_permissions()
                 self._quotas.charge(user, QuotaKind.FETCH, len(response))
             return response
         except StreamlogError as error:
@@ -212,7 +212,7 @@ class AccessControl:
     async def _serve_stream(
         self, rule: AccessRule, handler: StreamHandler, stream: ServerStream
     ) -> None:
-        if self._is_exempt(rule, stream.call):
+        if self._is_exempt_from_checks(rule, stream.call):
             await handler(stream)
             return
         try:
@@ -227,7 +227,7 @@ class AccessControl:
         except StreamlogError as error:
             raise to_call_failed(error) from None
         user = permit.identity.user
-        counts = self._stream_counts
+        counts = self._stream_count_by_user
         if counts[user] >= STREAMS_PER_USER_MAX:
             why = f"{user} has {counts[user]} streams at this node, and may have no more"
             raise to_call_failed(StreamlogError(Reason.OVERLOADED, why, retry_after_ms=1_000))
@@ -278,12 +278,12 @@ class _UserStream:
         self._stream = stream
         self._rule = rule
         self._throttle = StreamThrottle(stream, permit.identity.user, rule.quota_kind, quotas)
-        self._run_interrupter = asyncio.timeout(None)
+        self._cancel_scope = asyncio.timeout(None)
         """A timeout that `end` expires, to interrupt the handler wherever it is waiting."""
 
     async def run(self, handler: StreamHandler) -> None:
         try:
-            async with self._run_interrupter:
+            async with self._cancel_scope:
                 await handler(self)
         except Exception:
             if self.refusal is None:
@@ -292,7 +292,7 @@ class _UserStream:
 
     def end(self, refusal: CallFailed) -> None:
         self.refusal = refusal
-        self._run_interrupter.reschedule(asyncio.get_running_loop().time())
+        self._cancel_scope.reschedule(asyncio.get_running_loop().time())
 
     async def receive(self) -> bytes | None:
         if (message := await self._stream.receive()) is None:

@@ -46,7 +46,7 @@ QUEUED_SLOTS_PER_ADDRESS_MAX: Final = 16
 FAILURES_IN_A_ROW_MAX: Final = 20
 """After this many failures, an address's waiting logins are no longer exempt from the login timeout.
 
-They also count against the limit on connections that have not logged in. See `is_queued`.
+They also count against the limit on connections that have not logged in. See `is_login_queued`.
 """
 LOGIN_TIMEOUT_MS: Final = 5_000
 FAILURE_PAUSE_MS: Final = 100
@@ -83,7 +83,7 @@ class LoginService:
         self._random = random
         self._authenticator = authenticator
         self._audit = audit
-        self._passwords = passwords
+        self._password_checker = passwords
         self._queue_semaphore = PerAddressSemaphore(
             QUEUED_LOGIN_SLOTS_MAX, QUEUED_SLOTS_PER_ADDRESS_MAX
         )
@@ -91,7 +91,7 @@ class LoginService:
         """The number of logins inside `wait_for_slot`, by listener and peer. A connection may reuse a port."""
         self._failures_by_address: dict[str, int] = {}
         """The failures since the last success of each address that has queued logins."""
-        self._slots = SharedLimit(LOGINS_MAX)
+        self._concurrent_login_slots = SharedLimit(LOGINS_MAX)
         """The login slots. They are divided among addresses, because the user is not yet known."""
 
     async def serve(self, stream: ServerStream) -> None:
@@ -103,7 +103,7 @@ class LoginService:
                     response = await self._run_scram_exchange(stream)
         except TimeoutError:
             why = f"the login took more than {LOGIN_TIMEOUT_MS} ms"
-            late = self._authenticator.audited_refusal(
+            late = self._authenticator.audit_and_build_login_error(
                 stream.call, why, public_reason=Reason.SESSION_EXPIRED
             )
             raise to_call_failed(late) from None
@@ -140,7 +140,7 @@ class LoginService:
             if address not in self._queue_semaphore:
                 self._failures_by_address.pop(address, None)
 
-    def is_queued(self, call: IncomingCall) -> bool:
+    def is_login_queued(self, call: IncomingCall) -> bool:
         """Return whether a connection's login is in `wait_for_slot`, so that the delay is the node's.
 
         Return False for an address with FAILURES_IN_A_ROW_MAX failures, which may be guessing passwords.
@@ -159,15 +159,15 @@ class LoginService:
             why = f"too many logins at a time: {LOGINS_PER_ADDRESS_MAX} per address, {LOGINS_MAX} in total"
             self._audit.record_refusal("login_refused", call, "", why)
             raise StreamlogError(Reason.OVERLOADED, why, retry_after_ms=FAILURE_PAUSE_MS)
-        self._slots.take(address)
+        self._concurrent_login_slots.take(address)
         try:
             yield
         except BaseException:
             asyncio.get_running_loop().call_later(
-                FAILURE_PAUSE_MS / 1_000, self._slots.release, address
+                FAILURE_PAUSE_MS / 1_000, self._concurrent_login_slots.release, address
             )
             raise
-        self._slots.release(address)
+        self._concurrent_login_slots.release(address)
 
     def start_scram(
         self, call: IncomingCall, mechanism: str, client_first: bytes
@@ -176,7 +176,7 @@ class LoginService:
         try:
             scram = ScramServer(client_first)
         except ScramFailed as error:
-            raise self._authenticator.audited_refusal(call, str(error)) from None
+            raise self._authenticator.audit_and_build_login_error(call, str(error)) from None
         credential = self._credential_or_decoy(scram.user, mechanism)
         nonce = self._random.getrandbits(8 * NONCE_BYTES).to_bytes(NONCE_BYTES)
         return ScramChallenge(scram, credential, scram.first_message(credential, nonce))
@@ -203,7 +203,7 @@ class LoginService:
         """Log in a client that sends the password itself, as with SASL PLAIN."""
         has_short = self._authenticator.credential_of(user, SHA_256) is not None
         stored = self._credential_or_decoy(user, SHA_256 if has_short else SHA_512)
-        is_right, began_s = await self._passwords.check(stored, password)
+        is_right, began_s = await self._password_checker.check(stored, password)
         if not is_right:
             answer_at = began_s + FAILURE_PAUSE_MS / 1_000  # It hides which credential was tried.
             await self._refuse_after_pause(call, user, stored, "wrong password", answer_at)
@@ -220,12 +220,12 @@ class LoginService:
 
         The caller must enforce the signature's resource scope and its expiry time.
         """
-        return self._authenticator.identify_signer(call, signature)
+        return self._authenticator.identify_by_signature(call, signature)
 
     def _has_no_free_slot(self, address: str) -> bool:
-        return self._slots.held_by(address) >= LOGINS_PER_ADDRESS_MAX or not self._slots.may_take(
+        return self._concurrent_login_slots.held_by(
             address
-        )
+        ) >= LOGINS_PER_ADDRESS_MAX or not self._concurrent_login_slots.may_take(address)
 
     def _credential_or_decoy(self, user: str, mechanism: str) -> ScramCredential:
         """Return the user's stored credential, or a decoy that hides that the user does not exist."""
@@ -247,7 +247,7 @@ class LoginService:
             # The name is not logged: it may be a password, mistyped.
             user = ""
             why = "no user of that name has a password"
-        refusal = self._authenticator.audited_refusal(call, why, user)
+        refusal = self._authenticator.audit_and_build_login_error(call, why, user)
         await asyncio.sleep(answer_at - asyncio.get_running_loop().time())
         raise refusal from None
 

@@ -45,7 +45,7 @@ class PasswordChecker:
         self._random = random
         self._worker = worker
         self._tasks = tasks
-        self._accepted_macs: OrderedDict[bytes, None] = OrderedDict()
+        self._accepted_password_macs: OrderedDict[bytes, None] = OrderedDict()
         self._pending_checks: deque[_PasswordCheck] = deque()
         """The waiting checks. The login slots bound their number."""
         self._is_running = False
@@ -84,16 +84,16 @@ class PasswordChecker:
         unknown: list[_PasswordCheck] = []
         while self._pending_checks and len(unknown) < HASHES_PER_JOB:
             checks.append(check := self._pending_checks.popleft())
-            if check.mac not in self._accepted_macs:
+            if check.mac not in self._accepted_password_macs:
                 unknown.append(check)
         if unknown:
             for mac in await self._worker.run(partial(_macs_of_correct_passwords, unknown)):
-                self._accepted_macs[mac] = None
+                self._accepted_password_macs[mac] = None
         for check in checks:
             if not check.result.done():
-                check.result.set_result((check.mac in self._accepted_macs, began_s))
-        while len(self._accepted_macs) > CACHED_PASSWORDS_MAX:
-            self._accepted_macs.popitem(last=False)
+                check.result.set_result((check.mac in self._accepted_password_macs, began_s))
+        while len(self._accepted_password_macs) > CACHED_PASSWORDS_MAX:
+            self._accepted_password_macs.popitem(last=False)
 
 
 def _macs_of_correct_passwords(checks: list[_PasswordCheck]) -> list[bytes]:

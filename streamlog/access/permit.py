@@ -52,21 +52,21 @@ class UserPermit(Permit):
         self._view = view
         self._audit = audit
         self._quotas = quotas
-        self._policy_edition: object = None
+        self._cached_policy_token: object = None
         self._principals: list[str] = []
         self._allowed_resources: set[str | int] = set()
-        self._resources_by_right: dict[RequiredPermission, list[str | int]] = {}
+        self._checked_resources_by_permission: dict[RequiredPermission, list[str | int]] = {}
         """The resources that the call named last. A stream ends if it loses a permission on them."""
         self._on_policy_changed: Callable[[], None] | None = None
 
     def allows(self, resource: str | int) -> bool:
         if (
-            self._policy_edition is self._view.policy.cache_token
+            self._cached_policy_token is self._view.policy.identity_for_caches
             and resource in self._allowed_resources
         ):
             return True
         name = self._name_of(resource)
-        if name is None or not self._has_right(self._per_entry_right, name):
+        if name is None or not self._has_permission(self._per_resource_permission, name):
             return False
         if len(self._allowed_resources) < CACHED_RESOURCES_MAX and len(name) <= NAME_CHARACTERS_MAX:
             self._allowed_resources.add(resource)
@@ -74,7 +74,7 @@ class UserPermit(Permit):
 
     def require(self, resource: str | int) -> None:
         if not self.allows(resource):
-            raise self._audited_denial(self._per_entry_right, resource)
+            raise self._audit_and_build_denial(self._per_resource_permission, resource)
 
     def watch(self, changed: Callable[[], None]) -> None:
         self._on_policy_changed = changed
@@ -94,13 +94,13 @@ class UserPermit(Permit):
         The method's `AccessRule` says which fields name resources, and which permission each needs.
         """
         for right in self._rule.permissions:
-            if resources := _resources_needing(right, request):
+            if resources := _resources_needing_permission(right, request):
                 self.check(right, resources)
-                self._resources_by_right[right] = resources
+                self._checked_resources_by_permission[right] = resources
 
-    def check_again(self) -> None:
+    def recheck_permissions(self) -> None:
         """Repeat the call's permission checks with the current ACLs, and raise if one now fails."""
-        for right, resources in self._resources_by_right.items():
+        for right, resources in self._checked_resources_by_permission.items():
             self.check(right, resources)
         if self._on_policy_changed is not None:
             self._on_policy_changed()
@@ -112,7 +112,7 @@ class UserPermit(Permit):
         self._audit.record_refusal("access_denied", self._call, principal, why)
 
     @property
-    def _per_entry_right(self) -> RequiredPermission:
+    def _per_resource_permission(self) -> RequiredPermission:
         invariant(
             self._rule.per_entry_permission is not None,
             "no rule for entries",
@@ -126,8 +126,8 @@ class UserPermit(Permit):
         state = self._view.state
         for resource in resources:
             if (name := self._name_of(resource)) is not None:
-                if not self._has_right(right, name):
-                    raise self._audited_denial(right, resource)
+                if not self._has_permission(right, name):
+                    raise self._audit_and_build_denial(right, resource)
             elif state is None or int(resource) >= state.next_topic_id:
                 # The handler might learn the id a moment later. It reports deleted ids itself.
                 raise StreamlogError(
@@ -142,17 +142,19 @@ class UserPermit(Permit):
         topic = self._view.topic_by_id(resource)
         return None if topic is None else topic.name
 
-    def _has_right(self, right: RequiredPermission, name: str) -> bool:
+    def _has_permission(self, right: RequiredPermission, name: str) -> bool:
         policy = self._view.policy
-        if policy.cache_token is not self._policy_edition:
-            self._policy_edition = policy.cache_token
+        if policy.identity_for_caches is not self._cached_policy_token:
+            self._cached_policy_token = policy.identity_for_caches
             self._allowed_resources = set()
             self._principals = policy.principals_of(self.identity.user, self.identity.given_roles)
         return policy.decide(
             self._principals, right.operation, right.resource_type, name, prefixed=right.is_pattern
         ).allowed
 
-    def _audited_denial(self, right: RequiredPermission, resource: str | int) -> StreamlogError:
+    def _audit_and_build_denial(
+        self, right: RequiredPermission, resource: str | int
+    ) -> StreamlogError:
         if (name := self._name_of(resource)) is None:
             return StreamlogError(Reason.UNKNOWN_TOPIC, f"no topic has the id {resource}")
         name = redact_and_truncate(name, NAME_CHARACTERS_MAX)
@@ -187,7 +189,7 @@ def require_permission(call: IncomingCall, right: RequiredPermission, name: str)
         call.permit.check(right, (name,))
 
 
-def _resources_needing(right: RequiredPermission, request: object) -> list[str | int]:
+def _resources_needing_permission(right: RequiredPermission, request: object) -> list[str | int]:
     """Return the distinct resource names or topic ids in a request on which `right` must be checked."""
     if not right.field:
         return [ANY]

@@ -79,20 +79,22 @@ class QuotaLinePosition:
 
     def __init__(self, bucket: _TokenBucket, rate: Callable[[], int], clock: Clock) -> None:
         self._bucket = bucket
-        self._rate = rate
+        self._get_rate = rate
         self._clock = clock
-        self._charged_before = bucket.total_charged
+        self._total_charged_at_entry = bucket.total_charged
 
-    def debt_ahead(self) -> float:
+    def excess_usage_ahead(self) -> float:
         """Return how many of the bytes or calls charged before this position are still over the quota."""
-        if not (rate := self._rate()):
+        if not (rate := self._get_rate()):
             return 0
-        charged_later = self._bucket.total_charged - self._charged_before
+        charged_later = self._bucket.total_charged - self._total_charged_at_entry
         return max(0, -self._bucket.refill(rate, self._clock.monotonic_ms()) - charged_later)
 
     def wait_ms(self) -> int:
         """Return how long this position must wait at the current rate, or 0 if its turn has come."""
-        return math.ceil(1_000 * owed / self._rate()) if (owed := self.debt_ahead()) else 0
+        return (
+            math.ceil(1_000 * owed / self._get_rate()) if (owed := self.excess_usage_ahead()) else 0
+        )
 
 
 class Quotas:
@@ -117,7 +119,7 @@ class Quotas:
         bucket.waiter_count += 1
         try:
             async with bucket.turn_lock:
-                place = self.end_of_line(user, usage)
+                place = self.position_at_end_of_line(user, usage)
                 while pause_ms := min(QUOTA_RECHECK_MS, place.wait_ms()):
                     await asyncio.sleep(pause_ms / 1_000)
                     self.throttled_ms[usage] += pause_ms
@@ -151,7 +153,7 @@ class Quotas:
             retry_after_ms=CALL_WAIT_MS_MAX,
         )
 
-    def end_of_line(self, user: str, usage: QuotaKind) -> QuotaLinePosition:
+    def position_at_end_of_line(self, user: str, usage: QuotaKind) -> QuotaLinePosition:
         """Return a place in the quota's queue, behind everything that the user was charged so far."""
         rate = partial(self.rate, user, usage)
         return QuotaLinePosition(self._bucket(user, usage), rate, self._clock)
@@ -190,9 +192,9 @@ class UserQuotas:
         self._throttled_ms = quotas.throttled_ms
         self.rate = partial(quotas.rate, user)
         self.charge = partial(quotas.charge, user)
-        self.end_of_line = partial(quotas.end_of_line, user)
+        self.position_at_end_of_line = partial(quotas.position_at_end_of_line, user)
         self.exceeded_error = partial(quotas.exceeded_error, user)
 
-    def count_pause(self, usage: QuotaKind, pause_ms: int) -> None:
+    def record_throttle_time(self, usage: QuotaKind, pause_ms: int) -> None:
         """Add the throttle time that a client was told to wait to the node's throttling metrics."""
         self._throttled_ms[usage] += pause_ms

@@ -65,7 +65,7 @@ class LoginSession:
         """
         if self._identity is not None and self._identity.user != identity.user:
             why = f"the connection already belongs to {self._identity.user}"
-            raise self._authenticator.audited_refusal(call, why, identity.user)
+            raise self._authenticator.audit_and_build_login_error(call, why, identity.user)
         if self._is_authentication_on:
             self._identity = identity
             self._call_by_method = {}

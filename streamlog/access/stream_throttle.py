@@ -32,36 +32,36 @@ class StreamThrottle:
     def __init__(self, stream: ServerStream, user: str, usage: QuotaKind, quotas: Quotas) -> None:
         self._stream = stream
         self._user = user
-        self._usage = usage
+        self._quota_kind = usage
         self._quotas = quotas
-        self._unreported_ms = 0.0
-        self._is_consume = stream.call.method == CONSUME_METHOD
+        self._unreported_throttle_ms = 0.0
+        self._is_queue_consume_stream = stream.call.method == CONSUME_METHOD
         self._send_lock = asyncio.Lock()
         """Serializes sends, because the handler sends from another task and gRPC allows only one."""
 
     async def admit(self, request: bytes) -> None:
         """Wait until the user's quotas allow a received request to be handled, and charge it."""
         if (
-            self._usage is QuotaKind.CALL
-            or self._is_consume
+            self._quota_kind is QuotaKind.CALL
+            or self._is_queue_consume_stream
             or not self._quotas.has_quota(self._user)
         ):
             return
-        size_bytes = len(request) if self._usage is QuotaKind.PRODUCE else 0
+        size_bytes = len(request) if self._quota_kind is QuotaKind.PRODUCE else 0
         for usage, amount in ((QuotaKind.CALL, 1), (QuotaKind.PRODUCE, size_bytes)):
             if amount and not self._quotas.try_take(self._user, usage, amount):
                 take = (
                     self._wait_and_report_throttling
-                    if self._wants_reports(request)
+                    if self._wants_throttling_reports(request)
                     else self._wait_for_quota
                 )
                 await take(usage, amount)
 
     async def wait_to_send(self, response: bytes) -> None:
         """Wait until the user's quota allows a response to be sent, and charge it."""
-        if self._is_consume:
+        if self._is_queue_consume_stream:
             self._quotas.charge(self._user, QuotaKind.FETCH, len(response))
-        elif self._usage is QuotaKind.FETCH and self._quotas.has_quota(self._user):
+        elif self._quota_kind is QuotaKind.FETCH and self._quotas.has_quota(self._user):
             await self._wait_for_quota(QuotaKind.FETCH, len(response))
 
     async def send(self, response: bytes) -> None:
@@ -69,7 +69,7 @@ class StreamThrottle:
         async with self._send_lock:
             await self._stream.send(response)
 
-    def _wants_reports(self, request: bytes) -> bool:
+    def _wants_throttling_reports(self, request: bytes) -> bool:
         with suppress(DecodeError):  # The handler refuses it.
             if self._stream.call.method == PRODUCE_METHOD:
                 return ProduceRequest.FromString(request).report_throttling
@@ -85,13 +85,14 @@ class StreamThrottle:
         try:
             while not taking.done():
                 await asyncio.wait(
-                    [taking], timeout=(1 + REPORT_INTERVAL_MS - self._unreported_ms) / 1_000
+                    [taking],
+                    timeout=(1 + REPORT_INTERVAL_MS - self._unreported_throttle_ms) / 1_000,
                 )
                 before_s, counted_s = counted_s, now_s()
-                self._unreported_ms += 1_000 * (counted_s - before_s)
-                if self._unreported_ms >= REPORT_INTERVAL_MS:
-                    report = ProduceResponse(throttled_ms=round(self._unreported_ms))
-                    self._unreported_ms = 0
+                self._unreported_throttle_ms += 1_000 * (counted_s - before_s)
+                if self._unreported_throttle_ms >= REPORT_INTERVAL_MS:
+                    report = ProduceResponse(throttled_ms=round(self._unreported_throttle_ms))
+                    self._unreported_throttle_ms = 0
                     await self.send(report.SerializeToString())
             taking.result()
         finally:

@@ -42,7 +42,7 @@ def defects_reported_to(on_defect: Callable[[BackgroundDefect], None]) -> Iterat
     hook_before = threading.excepthook
 
     def on_loop_error(_: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
-        if work := _failed_work_name(context):
+        if work := _failed_task_or_callback_name(context):
             on_defect(BackgroundDefect(work, context["exception"]))
         elif not _is_abandoned_handshake(context):
             loop.default_exception_handler(context)
@@ -67,7 +67,7 @@ def _is_abandoned_handshake(context: dict[str, Any]) -> bool:
     return "future" in context and isinstance(error, ConnectionError) and not error.__traceback__
 
 
-def _failed_work_name(context: dict[str, Any]) -> str:
+def _failed_task_or_callback_name(context: dict[str, Any]) -> str:
     """Return the name of the task or callback that raised the exception in an event loop's error report.
 
     Return "" if the report is about something else, such as a single connection.

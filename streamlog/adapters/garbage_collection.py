@@ -41,7 +41,7 @@ class _FreezePolicy:
 
     def __init__(self) -> None:
         self.count_replicas: Callable[[], int] = lambda: 0
-        self._blocks_at_full_scan = self._replicas_at_full_scan = 0
+        self._heap_blocks_at_full_scan = self._replicas_at_full_scan = 0
         self._is_full_scan = False
 
     def __call__(self, phase: str, info: dict[str, int]) -> None:
@@ -50,11 +50,11 @@ class _FreezePolicy:
         if phase == "start":
             new_replicas = max(0, self.count_replicas() - self._replicas_at_full_scan)
             blocks = sys.getallocatedblocks() - BLOCKS_PER_REPLICA * new_replicas
-            self._is_full_scan = blocks >= HEAP_GROWTH_FACTOR_MAX * self._blocks_at_full_scan
+            self._is_full_scan = blocks >= HEAP_GROWTH_FACTOR_MAX * self._heap_blocks_at_full_scan
             if self._is_full_scan:
                 gc.unfreeze()
         elif self._is_full_scan:
-            self._blocks_at_full_scan = sys.getallocatedblocks()
+            self._heap_blocks_at_full_scan = sys.getallocatedblocks()
             self._replicas_at_full_scan = self.count_replicas()
             gc.freeze()
         elif len(gc.get_objects(_OLDEST_GENERATION)) > UNFROZEN_OBJECTS_MAX:

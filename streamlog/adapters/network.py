@@ -43,7 +43,7 @@ from streamlog.adapters.peers.frames import VERSION
 from streamlog.adapters.peers.server import PeerPortListener
 from streamlog.adapters.peers.trust import PeerTrust
 from streamlog.adapters.tcp.listener import TcpListener
-from streamlog.adapters.tcp.pool import ConnectionPool
+from streamlog.adapters.tcp.pool import ConnectionLimitPool
 from streamlog.adapters.tls.certificates import NodeCertificates
 from streamlog.model.settings.address import CLIENTS_LISTENER, GRPC, KAFKA
 from streamlog.model.settings.node import NodeConfig
@@ -80,28 +80,28 @@ class NodeNetwork:
         """
         self._message_bytes_max = message_bytes_max
         self._config = config = config or NodeConfig()
-        self.pool = ConnectionPool(config, connections_max)
+        self.pool = ConnectionLimitPool(config, connections_max)
         self.certificates = NodeCertificates(config)
         self.trust = PeerTrust(self.certificates, required=config.peer_tls == "required")
-        self._endpoints = PeerEndpointCache(
+        self._peer_endpoint_cache = PeerEndpointCache(
             self.certificates, tls_first=config.bind_protocol != GRPC
         )
         self._kafka_addresses: dict[str, str] = {}
-        self._unreachable_report: tuple[int, float] | None = None
+        self._unreachable_port_report: tuple[int, float] | None = None
         """The port that another node could not reach, and the loop's time when it reported that."""
 
     @property
     def unreachable_port(self) -> int | None:
         """This node's peer port if another node has recently failed to connect to it, or else None."""
-        if self._unreachable_report is None:
+        if self._unreachable_port_report is None:
             return None
-        port, reported_s = self._unreachable_report
+        port, reported_s = self._unreachable_port_report
         lately = asyncio.get_running_loop().time() - reported_s < UNREACHABLE_REPORT_TTL_MS / 1_000
         return port if lately else None
 
     async def listen(
         self, address: str, services: Sequence[Service], name: str = CLIENTS_LISTENER
-    ) -> GrpcListener | NodeAndClientListener | TcpListener:
+    ) -> GrpcListener | ClientAndPeerListener | TcpListener:
         """Start the configured listener called `name`. The main listener also opens the peer port.
 
         If the peer port cannot be bound, the OSError's message mentions the setting `peer.port`.
@@ -138,7 +138,7 @@ class NodeNetwork:
 
     async def _open_client_and_peer_ports(
         self, address: str, services: Sequence[Service]
-    ) -> NodeAndClientListener:
+    ) -> ClientAndPeerListener:
         """Start the main gRPC listener at `address`, and the listener for other nodes at `peer.port`."""
         bound: asyncio.Future[pb.PeerEndpointResponse]
         bound = asyncio.get_running_loop().create_future()
@@ -175,10 +175,12 @@ class NodeNetwork:
             tls_required=self.trust.is_tls_required,
         )
         bound.set_result(endpoint)
-        return NodeAndClientListener(public, nodes, endpoint)
+        return ClientAndPeerListener(public, nodes, endpoint)
 
     def connect(self, address: str, node_id: int | None = None) -> PeerChannel:
-        return PeerChannel(address, self._message_bytes_max, self._endpoints, self.trust, node_id)
+        return PeerChannel(
+            address, self._message_bytes_max, self._peer_endpoint_cache, self.trust, node_id
+        )
 
     async def _handle_peer_endpoint(
         self, bound: asyncio.Future[pb.PeerEndpointResponse], _: IncomingCall, request: bytes
@@ -195,11 +197,11 @@ class NodeNetwork:
         # Anybody can send this report, and it makes the node unready, so a secured node ignores it.
         is_unsecured = not endpoint.tls and self._config.authentication == "off"
         if is_unsecured and parsed_request.unreachable_port == endpoint.port:
-            self._unreachable_report = endpoint.port, asyncio.get_running_loop().time()
+            self._unreachable_port_report = endpoint.port, asyncio.get_running_loop().time()
         return endpoint.SerializeToString()
 
 
-class NodeAndClientListener:
+class ClientAndPeerListener:
     """Combines a node's main listener for clients and its listener for other nodes.
 
     It implements `replication.ports.NetworkListener`, so that both are closed together.

@@ -24,7 +24,7 @@ from typing import Any, Final, TypeVar
 
 from replication.ports import Clock, Random
 from streamlog.backup import frames
-from streamlog.backup.sources import PinnedStates
+from streamlog.backup.sources import CapturedBackupStates
 from streamlog.backup.v1 import backup_service_pb2 as pb
 from streamlog.backup.v1 import state_pb2
 from streamlog.backup.v1.leaders_pb2 import (
@@ -75,7 +75,7 @@ _AnswerT = TypeVar("_AnswerT")
 _BoundsByPartition = dict[PartitionId, state_pb2.Bounds]
 
 
-class CutTaker:
+class BackupCutTaker:
     """Takes cuts, the consistent snapshots of the cluster that backups save.
 
     It serves this node's clients, and answers the other nodes while they take a cut.
@@ -96,14 +96,18 @@ class CutTaker:
         self._clock = clock
         self._random = random
         self._transactions = transactions
-        self._pins = PinnedStates()
-        self._trim_holds = holds
-        calls.register(_HOLD, pb.HoldQueuesRequest, self._serve_hold)
-        calls.register(_BOUNDS, BoundsRequest, frames.bounds_of)
-        calls.register(_READ, pb.ReadCutRequest, lambda _, request: self._pins.read_page(request))
+        self._captured_states = CapturedBackupStates()
+        self._queue_trimming_holds = holds
+        calls.register(_HOLD, pb.HoldQueuesRequest, self._serve_trimming_hold)
+        calls.register(_BOUNDS, BoundsRequest, frames.read_partition_bounds)
+        calls.register(
+            _READ, pb.ReadCutRequest, lambda _, request: self._captured_states.read_page(request)
+        )
         for each in sources:
             calls.register(
-                _PIN + each.topic.name, PinRequest, partial(self._pins.pin_coordinator, each)
+                _PIN + each.topic.name,
+                PinRequest,
+                partial(self._captured_states.capture_coordinator_state, each),
             )
         for step in (_DRAIN, _PAUSE, _RESUME):
             calls.register(step, PauseRequest, partial(self._serve_commit_pause_step, step))
@@ -114,21 +118,21 @@ class CutTaker:
         The states are kept in memory for `read_cut`. Raises a retriable StreamlogError if a leader is
         missing or has changed.
         """
-        _check_patterns(request.excluded)
+        _check_exclusion_patterns(request.excluded)
         cut = pb.TakeCutResponse(
             cut_id=self._random.getrandbits(64), taken_at_ms=self._clock.wall_ms()
         )
-        pin = partial(self._pin_coordinators, cut, request.known)
-        before = await self._cluster.operations.current_metadata()
+        pin = partial(self._capture_coordinator_states, cut, request.known)
+        before = await self._cluster.operations.fetch_current_metadata()
         if request.hold_id:
-            await self.hold_queues(pb.HoldQueuesRequest(hold_id=request.hold_id))
+            await self.hold_queue_trimming(pb.HoldQueuesRequest(hold_id=request.hold_id))
         await pin(before, SCHEDULES_TOPIC)
         pin_groups = partial(pin, before, CONSUMER_OFFSETS_TOPIC, QUEUES_TOPIC)
         bounds = await self._pin_with_commits_paused(
             cut.cut_id, before, request.excluded, pin_groups
         )
 
-        metadata = await self._cluster.operations.current_metadata()
+        metadata = await self._cluster.operations.fetch_current_metadata()
         included = await _partitions_to_save(metadata, request.excluded)
         others = await self._fetch_bounds(
             metadata, [each for each in included if each not in bounds]
@@ -145,13 +149,13 @@ class CutTaker:
             metadata, _partition_ids_of(metadata.topics_by_name.get(MAILBOXES_TOPIC))
         )
         await pin(
-            await self._cluster.operations.current_metadata(),
+            await self._cluster.operations.fetch_current_metadata(),
             SCHEMAS_TOPIC,
             ERASURES_TOPIC,
             MESSAGING_TOPIC,
             SESSIONS_TOPIC,
         )
-        latest = await self._cluster.operations.current_metadata()
+        latest = await self._cluster.operations.fetch_current_metadata()
         mailboxes = latest.topics_by_name.get(MAILBOXES_TOPIC)
         for at, found in (await self._fetch_bounds(latest, _partition_ids_of(mailboxes))).items():
             found.start = (
@@ -159,14 +163,14 @@ class CutTaker:
             )  # The pinned chunks may be older.
             others[at] = found
         saved = [each for each in metadata.topics.values() if not is_internal(each.name)]
-        topics = _topic_pieces([*saved, *filter(None, [mailboxes])], bounds | others)
+        topics = _export_topics([*saved, *filter(None, [mailboxes])], bounds | others)
 
         access = (
             state_pb2.State(access=entries_to_proto([each])) for each in metadata.access.values()
         )
         for source, pieces in (("topics", topics), ("access", access)):
             cut.versions[source] = str(cut.cut_id)
-            self._pins.add(source, cut.cut_id, pieces)
+            self._captured_states.add(source, cut.cut_id, pieces)
         return cut
 
     async def read_cut(self, request: pb.ReadCutRequest) -> pb.ReadCutResponse:
@@ -176,9 +180,9 @@ class CutTaker:
         for to in _partition_ids_of(topic):
             if str(to[1]) == number:
                 return await self._calls.call(to, _READ, request, pb.ReadCutResponse)
-        return await self._pins.read_page(request)
+        return await self._captured_states.read_page(request)
 
-    async def hold_queues(self, request: pb.HoldQueuesRequest) -> pb.HoldQueuesResponse:
+    async def hold_queue_trimming(self, request: pb.HoldQueuesRequest) -> pb.HoldQueuesResponse:
         """Begin, renew or end a backup's hold on queues and MQTT backlogs.
 
         While the hold lasts, they delete no consumed messages from their topics.
@@ -195,8 +199,12 @@ class CutTaker:
             )
         return pb.HoldQueuesResponse()
 
-    async def _serve_hold(self, _: LocalPartition, request: pb.HoldQueuesRequest) -> Done:
-        (self._trim_holds.release if request.release else self._trim_holds.hold)(request.hold_id)
+    async def _serve_trimming_hold(self, _: LocalPartition, request: pb.HoldQueuesRequest) -> Done:
+        (
+            self._queue_trimming_holds.release
+            if request.release
+            else self._queue_trimming_holds.hold
+        )(request.hold_id)
         return Done()
 
     async def _pin_with_commits_paused(
@@ -262,11 +270,11 @@ class CutTaker:
             if not (failed := [each for each in partitions if each not in found]):
                 break
             await asyncio.sleep(QUEUE_RETRY_S)
-            topics = (await self._cluster.operations.current_metadata()).topics
+            topics = (await self._cluster.operations.fetch_current_metadata()).topics
             partitions = [each for each in failed if each[0] in topics]
         return found
 
-    async def _pin_coordinators(
+    async def _capture_coordinator_states(
         self,
         cut: pb.TakeCutResponse,
         known: Mapping[str, str],
@@ -322,7 +330,7 @@ async def _call_each_partition(
     return answers
 
 
-def _check_patterns(patterns: Sequence[str]) -> None:
+def _check_exclusion_patterns(patterns: Sequence[str]) -> None:
     longest = max(map(len, patterns), default=0)
     if len(patterns) > EXCLUDE_PATTERNS_MAX or longest > PATTERN_CHARACTERS_MAX:
         raise StreamlogError(
@@ -353,7 +361,9 @@ async def _partitions_to_save(
     return found
 
 
-def _topic_pieces(topics: Iterable[Topic], bounds: _BoundsByPartition) -> Iterator[state_pb2.State]:
+def _export_topics(
+    topics: Iterable[Topic], bounds: _BoundsByPartition
+) -> Iterator[state_pb2.State]:
     for topic in sorted(topics, key=lambda each: each.name):
         saved = state_pb2.Topic(
             name=topic.name,

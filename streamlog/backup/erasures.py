@@ -126,7 +126,7 @@ class _ErasureCoordinator(PartitionCoordinator[ErasureListState, Erasure, Erasur
         _log_failure(error)
 
 
-class ErasureList(CoordinatorSet[_ErasureCoordinator]):
+class ErasureCoordinators(CoordinatorSet[_ErasureCoordinator]):
     """Runs this node's replica of `__erasures`, the list of erased record keys, if it has one."""
 
     def __init__(
@@ -158,7 +158,11 @@ class ErasureRecorder(CoordinatorForwarder[_ErasureCoordinator]):
     """Records in `__erasures` which record keys were erased, so that a restore can erase them again."""
 
     def __init__(
-        self, view: ClusterView, calls: PartitionLeaderCalls, replicas: ErasureList, clock: Clock
+        self,
+        view: ClusterView,
+        calls: PartitionLeaderCalls,
+        replicas: ErasureCoordinators,
+        clock: Clock,
     ) -> None:
         super().__init__("backups", view, calls, replicas, VERSION_WITH_RESTORE)
         self._clock = clock

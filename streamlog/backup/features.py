@@ -32,15 +32,15 @@ class BackupFeature(NamedTuple):
     """The kind of saved state that uses the feature, as the option `--without` names it."""
 
 
-def newest_feature(state: State) -> BackupFeature | None:
+def newest_feature_used(state: State) -> BackupFeature | None:
     """Return the feature in a backup's state that needs the highest cluster version, or None.
 
     Raises StreamlogError if the state is invalid.
     """
-    return max(_features_of(state), key=lambda each: each.version, default=None)
+    return max(_features_used_by(state), key=lambda each: each.version, default=None)
 
 
-def _features_of(state: State) -> Iterator[BackupFeature]:
+def _features_used_by(state: State) -> Iterator[BackupFeature]:
     if state.access:
         for name, version in required_access_features(entries_from_proto(state.access)):
             yield BackupFeature(name, version, "access")

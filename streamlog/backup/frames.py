@@ -41,7 +41,7 @@ _RESTORED_FLAGS: Final = (
 _EMPTY_BATCH_FLAGS: Final = format_.FORMAT_VERSION | format_.CODEC_NONE << format_.CODEC_SHIFT
 
 
-async def bounds_of(partition: LocalPartition, request: BoundsRequest) -> Bounds:
+async def read_partition_bounds(partition: LocalPartition, request: BoundsRequest) -> Bounds:
     """Return the start and end of a partition's committed records, and its open transactions."""
     if not request.is_probe:
         await partition.last_offset()
@@ -93,7 +93,7 @@ async def read_frames(
         return
     if records is not partition.log.records:
         raise leader_unavailable_error(f"the replica of partition {partition.number} was replaced")
-    order = records.last_order
+    order = records.last_cleaning_order
     moved_history_end = min(records.remote_end, partition.creation.offset_at(order.rewrite_below))
     if offset < max(records.history.end_offset, moved_history_end):
         # The cleaner may have carried out the whole order, but it never passes an open transaction.
@@ -105,9 +105,11 @@ async def read_frames(
         answer.tombstones_below = order.tombstones_below
     # A frame of the history has no position, and is never aborted.
     if format_.read_header(frames).slot_bits == partition.creation.slot_bits:
-        frames = table.hide_aborted(frames)
+        frames = table.hide_aborted_records(frames)
         if unfinished:
-            frames = LogTransactions(aborted=unfinished, aborted_end=end).hide_aborted(frames)
+            frames = LogTransactions(aborted=unfinished, aborted_end=end).hide_aborted_records(
+                frames
+            )
     answer.frames = frames
 
 
@@ -123,7 +125,7 @@ async def restore_frames(
     """
     if frames := request.frames:
         drafts = await worker.run(
-            partial(_validated_drafts, frames, partition.topic_id, partition.number)
+            partial(_validate_restored_batches, frames, partition.topic_id, partition.number)
         )
         if format_.read_header(frames).base_offset == partition.creation.offset_at(
             partition.log.end.end
@@ -143,14 +145,14 @@ async def restore_frames(
     answer.end = partition.readable_end
 
 
-def empty_draft(span: int, topic_id: int = 0, partition: int = 0) -> BatchDraft:
+def empty_batch_draft(span: int, topic_id: int = 0, partition: int = 0) -> BatchDraft:
     """Return a batch without records that takes `span` offsets, from 1 to BATCH_OFFSETS_MAX."""
     draft = BatchDraft(topic_id, partition, _EMPTY_BATCH_FLAGS, span - 1, 0, 0, 0, 0, b"", 0)
     draft.payload_checksum = format_.payload_crc32c(draft, b"")
     return draft
 
 
-def _validated_drafts(frames: bytes, topic_id: int, partition: int) -> list[BatchDraft]:
+def _validate_restored_batches(frames: bytes, topic_id: int, partition: int) -> list[BatchDraft]:
     """Validate a backup's stored batches down to their records, and return them ready to append.
 
     The check is as thorough as that of compaction, which would otherwise fail on them later.
@@ -165,7 +167,9 @@ def _validated_drafts(frames: bytes, topic_id: int, partition: int) -> list[Batc
             _check_header(header, at, end, len(drafts))
             if header.base_offset >= checked:
                 checked = keep_all.end_if_all_kept(frames[at:]) or 0
-            drafts.append(_draft_of(header, header.payload(frames, at), topic_id, partition))
+            drafts.append(
+                _draft_from_saved_batch(header, header.payload(frames, at), topic_id, partition)
+            )
             end = header.end_offset
     except (CorruptFrame, MalformedPayload) as error:
         raise StreamlogError(Reason.INVALID_BATCH, str(error)) from None
@@ -186,9 +190,11 @@ def _check_header(header: BatchHeader, at: int, expected: int | None, count: int
     raise CorruptFrame(at, why)
 
 
-def _draft_of(header: BatchHeader, payload: bytes, topic_id: int, partition: int) -> BatchDraft:
+def _draft_from_saved_batch(
+    header: BatchHeader, payload: bytes, topic_id: int, partition: int
+) -> BatchDraft:
     if header.control or not header.record_count:
-        return empty_draft(header.span, topic_id, partition)
+        return empty_batch_draft(header.span, topic_id, partition)
     draft = BatchDraft(
         topic_id=topic_id,
         partition=partition,

@@ -28,7 +28,7 @@ from streamlog.model.messaging.entries import (
 )
 
 
-def pieces_of_catalog(stored: CatalogState) -> Iterator[State]:
+def export_messaging_catalog(stored: CatalogState) -> Iterator[State]:
     """Yield virtual hosts, exchanges, queues and bindings, and then MQTT state, for a backup.
 
     An entry that is not saved yields an empty piece, so that each step of the iterator is quick.

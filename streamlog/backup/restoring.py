@@ -20,26 +20,26 @@ from consumer_groups.types import (
     TopicId,
     TopicPartition,
 )
-from streamlog.backup.erasures import ErasureList
-from streamlog.backup.features import newest_feature
+from streamlog.backup.erasures import ErasureCoordinators
+from streamlog.backup.features import newest_feature_used
 from streamlog.backup.messaging import restore_catalog
 from streamlog.backup.v1.backup_service_pb2 import RestoreStateRequest, RestoreStateResponse
 from streamlog.backup.v1.leaders_pb2 import Done
 from streamlog.backup.v1.state_pb2 import GroupOffset, State
 from streamlog.cluster.cluster import Cluster
-from streamlog.cluster.view import require_version
+from streamlog.cluster.view import require_cluster_version
 from streamlog.coordinators.coordinators import CoordinatorSet
 from streamlog.coordinators.internal_topic import partition_of
 from streamlog.groups.groups import GroupCoordinators
 from streamlog.messaging.core import MessagingCore
-from streamlog.messaging.hub.backup import divide_among_hubs, restore_pieces
+from streamlog.messaging.hub.backup import divide_among_hubs, restore_backup_pieces
 from streamlog.model.cluster_version import VERSION_WITH_UNCHECKED_DEFAULTS
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.internal_topics import check_not_internal
 from streamlog.model.partitioning import PartitionId
 from streamlog.partitions.leader_calls import PartitionLeaderCalls
 from streamlog.partitions.partition import LocalPartition
-from streamlog.queues.core.restored import restoring_change
+from streamlog.queues.core.restored import change_from_backup
 from streamlog.queues.queues import QueueSubsystem
 from streamlog.queues.schedule import decisions
 from streamlog.queues.schedule.state import PENDING
@@ -69,7 +69,7 @@ class StateRestorer:
         groups: GroupCoordinators,
         queues: QueueSubsystem,
         registry: Registry,
-        erasures: ErasureList,
+        erasures: ErasureCoordinators,
         messaging: MessagingCore,
     ) -> None:
         self._cluster = cluster
@@ -81,7 +81,7 @@ class StateRestorer:
         self._queues = queues.coordinators
         self._schedules = queues.schedules
         calls.register(_METHOD, State, self._store_at_coordinator)
-        calls.register(_HUB_METHOD, State, self._store_in_hub)
+        calls.register(_HUB_METHOD, State, self._restore_mqtt_state_in_hub)
 
     async def restore(self, request: RestoreStateRequest) -> RestoreStateResponse:
         """Send each item in a part of a backup to its coordinator, and wait until all are committed.
@@ -93,9 +93,9 @@ class StateRestorer:
         if (count := sum(len(pieces) for _, pieces in state.ListFields())) > PIECES_MAX:
             why = f"{count} pieces of state in one call, at most {PIECES_MAX} are allowed"
             raise StreamlogError(Reason.INVALID_REQUEST, why)
-        topics = (await self._cluster.operations.current_metadata()).topics
-        if feature := newest_feature(state):
-            require_version(self._cluster.view, feature.name, feature.version)
+        topics = (await self._cluster.operations.fetch_current_metadata()).topics
+        if feature := newest_feature_used(state):
+            require_cluster_version(self._cluster.view, feature.name, feature.version)
         shares: defaultdict[PartitionId, State] = defaultdict(State)
 
         async def share_of(coordinators: CoordinatorSet[Any], key: str) -> State:
@@ -127,19 +127,21 @@ class StateRestorer:
                 await hub_clients[hub].call(_HUB_METHOD, State(hub=pieces), Done)
         return RestoreStateResponse()
 
-    async def _store_in_hub(self, at: LocalPartition, state: State) -> Done:
-        await self._cluster.operations.current_metadata()  # The hub must know the restored users.
-        await restore_pieces(self._messaging.hub_runner.running_hub(at), state.hub)
+    async def _restore_mqtt_state_in_hub(self, at: LocalPartition, state: State) -> Done:
+        await (
+            self._cluster.operations.fetch_current_metadata()
+        )  # The hub must know the restored users.
+        await restore_backup_pieces(self._messaging.hub_runner.running_hub(at), state.hub)
         return Done()
 
     async def _store_at_coordinator(self, partition: LocalPartition, state: State) -> Done:
         # A coordinator would drop what refers to a topic that it does not know yet.
-        metadata = await self._cluster.operations.current_metadata()
+        metadata = await self._cluster.operations.fetch_current_metadata()
         for queue in state.queues:
-            await self._queues.coordinator_on(partition).execute(restoring_change(queue))
+            await self._queues.coordinator_on(partition).execute(change_from_backup(queue))
         if metadata.cluster_version < VERSION_WITH_UNCHECKED_DEFAULTS:
             for piece in state.schemas:
-                await self._store_checked_schema(partition, piece)
+                await self._check_and_restore_schema(partition, piece)
             state.ClearField("schemas")
         commands: list[Awaitable[object]] = []
         for group in state.groups:
@@ -168,7 +170,7 @@ class StateRestorer:
                 raise result
         return Done()
 
-    async def _store_checked_schema(
+    async def _check_and_restore_schema(
         self, partition: LocalPartition, piece: RegistrySnapshot
     ) -> None:
         """Restore one part of the schema registry, after checking that all nodes can parse its schema.

@@ -9,7 +9,7 @@ from google.protobuf.message import Message
 
 from replication.ports import ComputeWorker, IncomingCall, Service, UnaryHandler
 from streamlog.backup import frames
-from streamlog.backup.cuts import CutTaker
+from streamlog.backup.cuts import BackupCutTaker
 from streamlog.backup.restoring import StateRestorer
 from streamlog.backup.v1 import backup_service_pb2 as pb
 from streamlog.cluster.view import ClusterView
@@ -29,7 +29,7 @@ class BackupService:
         view: ClusterView,
         partitions: LocalPartitions,
         worker: ComputeWorker,
-        cuts: CutTaker,
+        cuts: BackupCutTaker,
         restorer: StateRestorer,
     ) -> None:
         self._view = view
@@ -57,7 +57,7 @@ class BackupService:
             "TakeCut": handler(pb.TakeCutRequest, lambda _, request: self._cuts.take_cut(request)),
             "ReadCut": handler(pb.ReadCutRequest, lambda _, request: self._cuts.read_cut(request)),
             "HoldQueues": handler(
-                pb.HoldQueuesRequest, lambda _, request: self._cuts.hold_queues(request)
+                pb.HoldQueuesRequest, lambda _, request: self._cuts.hold_queue_trimming(request)
             ),
             "ReadFrames": handler(pb.ReadFramesRequest, self._read_frames),
             "RestoreFrames": handler(pb.RestoreFramesRequest, self._restore_frames),

@@ -15,7 +15,7 @@ from consumer_groups.coordinator.state import CoordinatorState
 from consumer_groups.limits import METADATA_BYTES_MAX, METADATA_BYTES_PER_REQUEST_MAX
 from replication.raft.recovery_epochs import recovery_epoch_of
 from streamlog.backup.erasures import ErasureListState
-from streamlog.backup.messaging import pieces_of_catalog
+from streamlog.backup.messaging import export_messaging_catalog
 from streamlog.backup.v1 import state_pb2 as pb
 from streamlog.backup.v1.backup_service_pb2 import ReadCutRequest, ReadCutResponse
 from streamlog.backup.v1.leaders_pb2 import PinRequest, PinResponse
@@ -40,30 +40,30 @@ OFFSETS_PER_PIECE: Final = METADATA_BYTES_PER_REQUEST_MAX // METADATA_BYTES_MAX
 
 
 @dataclass(slots=True)
-class _PinnedState:
+class _CapturedState:
     pieces: Iterator[pb.State]
     next_page: int
     expiry: asyncio.TimerHandle
 
 
-class PinnedStates:
+class CapturedBackupStates:
     """Keeps the coordinator and metadata states that a backup captured, until it has read them."""
 
     def __init__(self) -> None:
-        self._pins: dict[str, dict[int, _PinnedState]] = {}
+        self._states_by_source_and_cut: dict[str, dict[int, _CapturedState]] = {}
 
     def add(self, source: str, cut_id: int, pieces: Iterator[pb.State], page: int = 0) -> None:
         """Keep the unread `pieces` of one source, such as a coordinator, for the backup `cut_id`.
 
         `page` is the number of the page that the backup must request next.
         """
-        pins = self._pins.setdefault(source, {})
+        pins = self._states_by_source_and_cut.setdefault(source, {})
         if len(pins) >= PINS_MAX:
             pins.pop(next(iter(pins))).expiry.cancel()
         expiry = asyncio.get_running_loop().call_later(PIN_EXPIRY_S, pins.pop, cut_id, None)
-        pins[cut_id] = _PinnedState(pieces, page, expiry)
+        pins[cut_id] = _CapturedState(pieces, page, expiry)
 
-    async def pin_coordinator(
+    async def capture_coordinator_state(
         self, coordinators: CoordinatorSet[Any], partition: LocalPartition, request: PinRequest
     ) -> PinResponse:
         """Capture a coordinator's committed state for a backup, and return that state's version.
@@ -83,7 +83,7 @@ class PinnedStates:
 
         Raises LEADER_NOT_AVAILABLE if that state is gone, so that the backup must capture it again.
         """
-        pin = self._pins.get(request.source, {}).pop(request.cut_id, None)
+        pin = self._states_by_source_and_cut.get(request.source, {}).pop(request.cut_id, None)
         if pin is None or pin.next_page != request.page:
             raise leader_unavailable_error(
                 f"the cut of {request.source[:99]!r} has expired, or its leader has changed"
@@ -100,7 +100,7 @@ class PinnedStates:
         return ReadCutResponse(state=bytes(page), is_last=True)
 
 
-def _group_pieces(state: CoordinatorState) -> Iterator[pb.State]:
+def _export_consumer_groups(state: CoordinatorState) -> Iterator[pb.State]:
     for group in state.groups.values():
         piece = pb.Group(name=group.name, creator=group.creator, has_members=bool(group.members))
         for topic_id, commits in group.commits.items():
@@ -119,18 +119,18 @@ def _group_pieces(state: CoordinatorState) -> Iterator[pb.State]:
         yield pb.State(groups=[piece])
 
 
-def _queue_pieces(state: queues.QueueStates) -> Iterator[pb.State]:
+def _export_queues(state: queues.QueueStates) -> Iterator[pb.State]:
     for name in sorted(state):
         yield pb.State(queues=QueuesSnapshot.FromString(state[name].snapshot).queues)
 
 
-def _schedule_pieces(state: schedules.ScheduleStates) -> Iterator[pb.State]:
+def _export_scheduled_messages(state: schedules.ScheduleStates) -> Iterator[pb.State]:
     for topic_id in sorted(state):
         for entry in state[topic_id].pending:
             yield pb.State(scheduled=[ScheduleChange(topic_id=topic_id, added=entry.parsed())])
 
 
-def _registry_pieces(state: registry.RegistryState) -> Iterator[pb.State]:
+def _export_schema_registry(state: registry.RegistryState) -> Iterator[pb.State]:
     for entry in state.schemas:
         versions = (each.to_stored() for each in state.versions_with_schema(entry.schema_id))
         yield pb.State(schemas=[RegistrySnapshot(schemas=[entry.to_stored()], versions=versions)])
@@ -139,16 +139,16 @@ def _registry_pieces(state: registry.RegistryState) -> Iterator[pb.State]:
     yield pb.State(schemas=[RegistrySnapshot(last_schema_id=state.last_schema_id)])
 
 
-def _erasure_pieces(state: ErasureListState) -> Iterator[pb.State]:
+def _export_erasures(state: ErasureListState) -> Iterator[pb.State]:
     return map(pb.State.FromString, state.entries)
 
 
 _ENCODER_BY_TOPIC: Final[Mapping[str, Callable[[Any], Iterator[pb.State]]]] = {
-    internal_topics.CONSUMER_OFFSETS_TOPIC: _group_pieces,
-    internal_topics.QUEUES_TOPIC: _queue_pieces,
-    internal_topics.SCHEDULES_TOPIC: _schedule_pieces,
-    internal_topics.SCHEMAS_TOPIC: _registry_pieces,
-    internal_topics.ERASURES_TOPIC: _erasure_pieces,
-    internal_topics.MESSAGING_TOPIC: pieces_of_catalog,
-    internal_topics.SESSIONS_TOPIC: pieces_of_catalog,
+    internal_topics.CONSUMER_OFFSETS_TOPIC: _export_consumer_groups,
+    internal_topics.QUEUES_TOPIC: _export_queues,
+    internal_topics.SCHEDULES_TOPIC: _export_scheduled_messages,
+    internal_topics.SCHEMAS_TOPIC: _export_schema_registry,
+    internal_topics.ERASURES_TOPIC: _export_erasures,
+    internal_topics.MESSAGING_TOPIC: export_messaging_catalog,
+    internal_topics.SESSIONS_TOPIC: export_messaging_catalog,
 }

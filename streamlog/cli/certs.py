@@ -84,7 +84,7 @@ def init_certificates(
                 f"--client {user!r} is not 1 to 64 characters of [a-zA-Z0-9._@-]", EXIT_USAGE
             )
     made = directory.init(
-        root, _parse_nodes(nodes or [], processes), clients or (), timedelta(days)
+        root, _parse_hosts_by_node(nodes or [], processes), clients or (), timedelta(days)
     )
     uses = {
         "ca": f"the keys of the CAs, for you alone; clients get {root / 'ca.crt'}",
@@ -164,7 +164,7 @@ def show_certificates(
         raise typer.Exit(EXIT_FAILED)
 
 
-def _parse_nodes(texts: list[str], processes: int) -> dict[int, list[str]]:
+def _parse_hosts_by_node(texts: list[str], processes: int) -> dict[int, list[str]]:
     nodes: dict[int, list[str]] = {}
     for text in texts:
         found = re.fullmatch(r"([0-9]{1,10})=(.+)", text)

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
-from streamlog.cli.access.changes import warn_of_unconfirmed
+from streamlog.cli.access.changes import warn_of_unconfirmed_nodes
 from streamlog.cli.command import CliCommand
 from streamlog.cli.confirm import confirm
 from streamlog.cli.escaping import printable
@@ -92,8 +92,8 @@ def apply_cluster_file(
     ):  # Typer would keep the last one, and --prune would delete the others' topics.
         raise CommandFailed(f"--file is given {len(files)} times; give one file", EXIT_USAGE)
     source = "standard input" if files == ["-"] else files[0]
-    pruned = _parse_sections("--prune", prune)
-    wanted = _read_layout_file(files[0], source)
+    pruned = _parse_section_names("--prune", prune)
+    wanted = _read_cluster_file(files[0], source)
     for name in pruned:
         if name not in wanted.sections:
             empty = f"{name}: {'[]' if name == 'acls' else '{}'}"
@@ -121,7 +121,7 @@ def apply_cluster_file(
             return plan
 
     plan = run_command(work(), target)
-    rows = list(map(_change_row, plan.changes))
+    rows = list(map(_planned_change_json, plan.changes))
     only_shown = check or dry_run
     text = f"{'would make' if only_shown else 'made'} {format_count(len(rows), 'change')}"
     content = {"changes": rows, "kept": plan.kept, "dry_run": only_shown}
@@ -161,7 +161,7 @@ async def dump_cluster_file(
     from streamlog.tools.cluster_file.writing import json_text, yaml_text
 
     try:
-        layout = await read_layout(admin, _parse_sections("--only", only) or SECTIONS)
+        layout = await read_layout(admin, _parse_section_names("--only", only) or SECTIONS)
     except PermissionDenied as error:
         raise CommandFailed(f"{error}; --only topics,queues needs fewer permissions") from error
     content = (json_text if output is ClusterFileFormat.JSON else yaml_text)(layout).encode()
@@ -176,7 +176,7 @@ async def dump_cluster_file(
         )
 
 
-def _parse_sections(option: str, values: list[str] | None) -> list[str]:
+def _parse_section_names(option: str, values: list[str] | None) -> list[str]:
     from streamlog.tools.cluster_file.layout import SECTIONS
 
     names = [word.strip() for each in values or () for word in each.split(",")]
@@ -186,9 +186,9 @@ def _parse_sections(option: str, values: list[str] | None) -> list[str]:
     return names
 
 
-def _read_layout_file(file: str, source: str) -> ClusterLayout:
+def _read_cluster_file(file: str, source: str) -> ClusterLayout:
     from streamlog.tools.cluster_file.parsing import parse_layout
-    from streamlog.tools.cluster_file.yaml_values import InvalidFile
+    from streamlog.tools.cluster_file.yaml_values import InvalidClusterFile
 
     try:
         if file == "-":
@@ -198,7 +198,7 @@ def _read_layout_file(file: str, source: str) -> ClusterLayout:
         return parse_layout(decode_text(content))
     except UnusableFile as error:
         raise CommandFailed(error.message_for(source), EXIT_USAGE) from error
-    except InvalidFile as error:
+    except InvalidClusterFile as error:
         raise CommandFailed(f"{source}, {error}", EXIT_USAGE) from error
 
 
@@ -230,7 +230,7 @@ async def _validate_plan(plan: LayoutPlan, source: str) -> None:
 
     for change in plan.changes:
         if change.obstacle:
-            why = f"{_file_line_prefix(source, change)}cannot {change}: {change.obstacle}"
+            why = f"{_error_location_prefix(source, change)}cannot {change}: {change.obstacle}"
             raise CommandFailed(f"{why}; nothing was changed", EXIT_USAGE)
 
     async def validate(step: PlanStep) -> None:
@@ -240,14 +240,16 @@ async def _validate_plan(plan: LayoutPlan, source: str) -> None:
         except ClientError as error:
             if error.retriable:
                 raise
-            place = _file_line_prefix(source, step.changes[0]) if len(step.changes) == 1 else ""
+            place = (
+                _error_location_prefix(source, step.changes[0]) if len(step.changes) == 1 else ""
+            )
             why = str(error).removesuffix(FORCE_ADVICE)  # This command has no such option.
             raise CommandFailed(f"{place}cannot {step}: {why}; nothing was changed") from error
 
     await map_concurrently(plan.steps, validate, CALLS_AT_ONCE)
 
 
-def _file_line_prefix(source: str, change: LayoutChange) -> str:
+def _error_location_prefix(source: str, change: LayoutChange) -> str:
     return f"{source}, line {change.line}: " if change.line else ""
 
 
@@ -259,7 +261,7 @@ def _refuse_data_loss(plan: LayoutPlan, source: str, *, dry_run: bool) -> None:
     """
     for change in plan.changes:
         if change.losses and change.action != "delete":
-            why = f"{_file_line_prefix(source, change)}altering {change.kind} {change.name} needs"
+            why = f"{_error_location_prefix(source, change)}altering {change.kind} {change.name} needs"
             why += f" --allow-data-loss, because {change.losses[0]}"
             if not dry_run:
                 raise CommandFailed(f"{why}; nothing was changed", EXIT_USAGE)
@@ -276,7 +278,7 @@ async def _apply_plan(plan: LayoutPlan) -> None:
             for step in plan.steps:
                 status.show(f"change {done + 1} of {total}: {step}")
                 if isinstance(result := await step.apply(), AccessChange):
-                    warn_of_unconfirmed(result)
+                    warn_of_unconfirmed_nodes(result)
                 done += len(step.changes)
     finally:
         if done < total:
@@ -300,7 +302,7 @@ def _print_plan(plan: LayoutPlan, *, err: bool) -> None:
         )
 
 
-def _change_row(change: LayoutChange) -> dict[str, Any]:
+def _planned_change_json(change: LayoutChange) -> dict[str, Any]:
     return {
         "action": change.action,
         "kind": change.kind,

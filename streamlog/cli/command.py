@@ -9,7 +9,7 @@ from typing import Any
 import typer
 
 from streamlog.cli.option_groups import expand_option_groups
-from streamlog.cli.options import examples_help
+from streamlog.cli.options import format_help_examples
 
 
 class CliCommand:
@@ -29,7 +29,7 @@ class CliCommand:
         """
         self._name = name
         self._handler = handler
-        self._epilog = reference + examples_help(*lines)
+        self._epilog = reference + format_help_examples(*lines)
 
     def register(self, application: typer.Typer) -> None:
         """Add the command to `application`."""

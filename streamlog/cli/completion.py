@@ -55,13 +55,15 @@ def _fetch_names(context: typer.Context, names: NameLister) -> list[str]:
     try:
         target = resolve_target(options.get("bootstrap"), options.get("profile"), os.environ)
         return asyncio.run(
-            _fetch_within_timeout(target.with_credentials(options, os.environ, ask=False), names)
+            _fetch_names_within_timeout(
+                target.with_credentials(options, os.environ, ask=False), names
+            )
         )
     except Exception:
         return []
 
 
-async def _fetch_within_timeout(target: TargetCluster, names: NameLister) -> list[str]:
+async def _fetch_names_within_timeout(target: TargetCluster, names: NameLister) -> list[str]:
     """Fetch the names for shell completion, and give up after CLUSTER_TIMEOUT_S.
 
     Raises TimeoutError, OSError or ClientError.

@@ -13,10 +13,10 @@ from streamlog.cli.command import CliCommand
 from streamlog.cli.http_endpoint import (
     BindOption,
     CertFileOption,
-    ClusterWithoutLogin,
+    ClusterOptionsWithoutLogin,
     HttpEndpoint,
     KeyFileOption,
-    missing_extra_hint,
+    install_hint_if_missing,
 )
 from streamlog.cli.output import print_note
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
@@ -53,7 +53,7 @@ def run_console(
     https_cert_file: CertFileOption = None,
     https_key_file: KeyFileOption = None,
     *,
-    cluster: ClusterWithoutLogin,
+    cluster: ClusterOptionsWithoutLogin,
     public_url: Annotated[
         str,
         typer.Option(
@@ -80,14 +80,14 @@ def run_console(
     """
     from streamlog.adapters import process
 
-    if lacking := missing_extra_hint(*CONSOLE_EXTRA):
+    if lacking := install_hint_if_missing(*CONSOLE_EXTRA):
         raise CommandFailed(lacking)
     endpoint = HttpEndpoint.from_options(bind, https_cert_file, https_key_file)
     if wrong := [name for name in allow_host or () if ":" in name or "/" in name]:
         raise CommandFailed(
             f"--allow-host {wrong[0]!r} must be a host name without a port or path", EXIT_USAGE
         )
-    addresses, trust = cluster.addresses_and_trust()
+    addresses, trust = cluster.resolve_bootstrap_and_tls()
     if endpoint.is_exposed and not endpoint.https:
         print_note(
             "passwords and records cross the network in clear text; give --https-cert-file,"
@@ -128,7 +128,9 @@ async def serving_console(
         try:
             made = Console(bootstrap, trust, listener.getsockname()[1], **options)
         except ValueError as error:
-            raise CommandFailed(security.with_flag_names(str(error)), EXIT_USAGE) from None
+            raise CommandFailed(
+                security.replace_argument_names_with_flags(str(error)), EXIT_USAGE
+            ) from None
         async with (
             aclosing(made),
             serving_asgi(made.application, listener, endpoint.https, CONNECTIONS_MAX),

@@ -5,6 +5,6 @@ from __future__ import annotations
 from streamlog.model.text import printable as printable  # noqa: PLC0414
 
 
-def printable_lines(text: str | bytes) -> str:
+def escape_multiline_text(text: str | bytes) -> str:
     """Escape the control characters in the text, except for newlines and tabs."""
     return printable(text, "\n\t")

@@ -73,13 +73,13 @@ class HttpEndpoint(NamedTuple):
         try:
             listener = socket.create_server((self.host, self.port), family=family)
         except OSError as error:
-            raise self.listen_failure(error) from None
+            raise self.to_bind_failure(error) from None
         # Connections inherit this option. Without it, each response would stall for 40 ms between
         # its headers and its body.
         listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         return listener
 
-    def listen_failure(self, error: OSError) -> CommandFailed:
+    def to_bind_failure(self, error: OSError) -> CommandFailed:
         """Convert the OSError of a failed bind into CommandFailed, with advice to use `--bind`."""
         why = os.strerror(error.errno) if error.errno and error.errno > 0 else str(error)
         how = "choose another address with --bind"
@@ -92,7 +92,7 @@ class HttpEndpoint(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ClusterWithoutLogin(OptionGroup):
+class ClusterOptionsWithoutLogin(OptionGroup):
     """The connection options of a command that serves HTTP or gRPC, such as `streamlog console`.
 
     They include no credentials, because each client of that server logs in to the cluster itself.
@@ -110,7 +110,7 @@ class ClusterWithoutLogin(OptionGroup):
     ca_file: Annotated[str | None, security.security_option("ca_file")] = None
     tls: Annotated[bool | None, security.security_option("tls")] = None
 
-    def addresses_and_trust(self) -> tuple[str, Security]:
+    def resolve_bootstrap_and_tls(self) -> tuple[str, Security]:
         """Return the cluster's bootstrap addresses and TLS settings, without any credentials."""
         target = resolve_target(self.bootstrap, self.profile, os.environ)
         if target.note:
@@ -121,7 +121,7 @@ class ClusterWithoutLogin(OptionGroup):
         return target.bootstrap, security.build_security(trust, ask=False)
 
 
-def missing_extra_hint(extra: str, *modules: str) -> str:
+def install_hint_if_missing(extra: str, *modules: str) -> str:
     """Return advice to install the extra if starlette, uvicorn or one of `modules` is missing.
 
     Return "" if all of them are installed.

@@ -18,7 +18,7 @@ from typing import Annotated, Any, Final, cast
 import typer
 
 from streamlog.cli.output import echo
-from streamlog.cli.streams import abandon_output, replace_closed_streams
+from streamlog.cli.streams import redirect_to_null_device, replace_closed_streams
 from streamlog.model.command_failure import (
     EXIT_CLOSED_PIPE,
     EXIT_FAILED,
@@ -177,7 +177,7 @@ def main() -> None:
     try:
         output.flush()
     except OSError:
-        abandon_output(output)
+        redirect_to_null_device(output)
     if code and "grpc" in sys.modules:
         # A failed command may still hold a channel. gRPC hangs if its last channel is released
         # during interpreter shutdown.

@@ -36,23 +36,25 @@ def expand_option_groups(handler: Callable[..., Any]) -> Callable[..., Any]:
     """
     # Looking the names up is much faster than evaluating the annotations of every loaded command.
     annotations = handler.__annotations__.values()
-    if not any(_is_group(handler.__globals__.get(each, each)) for each in annotations):
+    if not any(_is_option_group(handler.__globals__.get(each, each)) for each in annotations):
         return handler
     parameters = inspect.signature(handler, eval_str=True, locals={"Admin": None}).parameters
-    groups = {name: p.annotation for name, p in parameters.items() if _is_group(p.annotation)}
+    groups = {
+        name: p.annotation for name, p in parameters.items() if _is_option_group(p.annotation)
+    }
 
     def wrapped(**values: Any) -> Any:
         for name, group in groups.items():
-            values[name] = _pop_group(group, values)
+            values[name] = _pop_option_group(group, values)
         return handler(**values)
 
     wrapped.__doc__ = handler.__doc__
-    flat_parameters = list(_flatten(parameters.values()))
+    flat_parameters = list(_flatten_option_groups(parameters.values()))
     wrapped.__signature__ = inspect.Signature(flat_parameters)  # type: ignore[attr-defined]
     return wrapped
 
 
-def _is_group(annotation: object) -> TypeGuard[type[OptionGroup]]:
+def _is_option_group(annotation: object) -> TypeGuard[type[OptionGroup]]:
     return isinstance(annotation, type) and issubclass(annotation, OptionGroup)
 
 
@@ -70,21 +72,21 @@ def _field_parameters(group: type[OptionGroup]) -> list[inspect.Parameter]:
     ]
 
 
-def _flatten(parameters: Iterable[inspect.Parameter]) -> Iterator[inspect.Parameter]:
+def _flatten_option_groups(parameters: Iterable[inspect.Parameter]) -> Iterator[inspect.Parameter]:
     """Yield a command's parameters in order, with each `OptionGroup` replaced by its fields."""
     for parameter in parameters:
-        if _is_group(parameter.annotation):
-            yield from _flatten(_field_parameters(parameter.annotation))
+        if _is_option_group(parameter.annotation):
+            yield from _flatten_option_groups(_field_parameters(parameter.annotation))
         else:
             yield parameter.replace(kind=inspect.Parameter.KEYWORD_ONLY)
 
 
-def _pop_group(group: type[OptionGroup], values: dict[str, Any]) -> OptionGroup:
+def _pop_option_group(group: type[OptionGroup], values: dict[str, Any]) -> OptionGroup:
     """Build an `OptionGroup` from the parsed options in `values`, and remove those from `values`."""
     arguments: dict[str, Any] = {}
     for field in _field_parameters(group):
-        if _is_group(field.annotation):
-            arguments[field.name] = _pop_group(field.annotation, values)
+        if _is_option_group(field.annotation):
+            arguments[field.name] = _pop_option_group(field.annotation, values)
         else:
             arguments[field.name] = values.pop(field.name)
     return group(**arguments)

@@ -37,7 +37,7 @@ def whole_number_parser(low: int, high: int | None = None) -> Callable[[str | in
     return parse
 
 
-def examples_help(*lines: str) -> str:
+def format_help_examples(*lines: str) -> str:
     """Format example command lines for the end of a command's help."""
     return "\n".join(["\b", "Examples:", *(f"  {line}" for line in lines)])
 
@@ -74,7 +74,7 @@ def timeout_option(meaning: str) -> Any:
     return number_option("--timeout", low=0, high=TIMEOUT_S_MAX, metavar="SECONDS", meaning=meaning)
 
 
-def replicas_option(meaning: str, *, low: int = 1) -> Any:
+def replication_factor_option(meaning: str, *, low: int = 1) -> Any:
     """Return a `--replication-factor` option with the help text `meaning`."""
     return number_option("--replication-factor", "-r", low=low, high=REPLICAS_MAX, meaning=meaning)
 

@@ -20,7 +20,7 @@ from typing import Annotated, Any, Final
 
 import typer
 
-from streamlog.cli.escaping import printable, printable_lines
+from streamlog.cli.escaping import escape_multiline_text, printable
 
 # These are shared with the doctor. Commands import them from this module.
 from streamlog.model.text import format_count as format_count  # noqa: PLC0414
@@ -57,7 +57,7 @@ class Cell:
 
 def echo(text: str, *, err: bool = False, nl: bool = True) -> None:
     """Print text with its control characters escaped, because it may quote untrusted data."""
-    typer.echo(printable_lines(text), err=err, nl=nl)
+    typer.echo(escape_multiline_text(text), err=err, nl=nl)
 
 
 def print_note(text: str) -> None:
@@ -128,14 +128,14 @@ def format_log_fields(row: Row) -> str:
     return " ".join(words)
 
 
-def time_text(unix_ms: int) -> str:
+def format_utc_time(unix_ms: int) -> str:
     """Format a time as ISO 8601 in UTC, to the second. The time 0 gives an empty string."""
     if not unix_ms:
         return ""
     return datetime.fromtimestamp(unix_ms / 1_000, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
 
 
-def partitions_text(pairs: Iterable[tuple[str, int]]) -> str | None:
+def format_partition_list(pairs: Iterable[tuple[str, int]]) -> str | None:
     """Format partitions as in `orders:0,1,2 late:0`, or return None if there are none."""
     by_topic: dict[str, list[int]] = {}
     for topic, partition in pairs:
@@ -150,7 +150,7 @@ def partitions_text(pairs: Iterable[tuple[str, int]]) -> str | None:
 
 _UNIT_FORMATS: Final[Mapping[str, tuple[str, Callable[[Any], str]]]] = {
     "_bytes": ("", format_size),
-    "_at_ms": ("", time_text),
+    "_at_ms": ("", format_utc_time),
     "_ms": ("", format_duration),
     "_seconds": ("_time", lambda seconds: format_duration(seconds * 1_000)),
     "_records": ("", str),

@@ -39,7 +39,7 @@ TopicPartitionsOption = Annotated[
 ]
 
 
-def parse_topics(texts: Iterable[str]) -> list[PartitionSelection]:
+def parse_topic_selections(texts: Iterable[str]) -> list[PartitionSelection]:
     """Parse the values of `--topic`. Raises CommandFailed if one is invalid or repeats a topic."""
     choices: dict[str, PartitionSelection] = {}
     for text in texts:
@@ -78,10 +78,10 @@ async def fetch_log_bounds(admin: Admin, pairs: Sequence[PartitionKey]) -> Bound
     """Return each partition's current start offset and end offset. Raises ClientError or ValueError."""
     from streamlog.client.operate import places
 
-    return await places.bounds_of(admin, pairs)
+    return await places.fetch_partition_bounds(admin, pairs)
 
 
-async def resolve_offsets(
+async def resolve_position_to_offsets(
     admin: Admin, target: TargetCluster, place: PositionSpec, bounds: BoundsByPartition
 ) -> OffsetsByPartition:
     """Convert a position, such as `end` or a time, into an offset for each partition in `bounds`.
@@ -91,7 +91,7 @@ async def resolve_offsets(
     from streamlog.client import Consumer
     from streamlog.client.operate import places
 
-    return await places.offsets_at(
+    return await places.resolve_position_to_offsets(
         admin,
         lambda: Consumer(**target.client_arguments(), policy=command_call_policy()),
         place,

@@ -77,7 +77,7 @@ def create_profile(
 ) -> None:
     """Save a cluster's addresses and login under a name."""
     texts = _validate_security_options(security.security_options_as_text(locals()))
-    profiles.check_name(name)
+    profiles.check_profile_name(name)
     addresses = parse_addresses(bootstrap, "--bootstrap")
     known = profiles.load_profiles(_profiles_path())
     if name in known.bootstraps and not replace:
@@ -101,14 +101,16 @@ def _validate_security_options(texts: dict[str, str]) -> dict[str, str]:
     if not texts:
         return texts
     from streamlog.client.connections.credential_files import absolute_path
-    from streamlog.client.connections.real_environment import environment_of
+    from streamlog.client.connections.real_environment import build_environment
 
     at_hand = {key: text for key, text in texts.items() if key != "user"}
     try:
         given = at_hand if security.lacks_password(texts) else texts
-        environment_of("", security.build_security(given, ask=False), None)
+        build_environment("", security.build_security(given, ask=False), None)
     except ValueError as error:
-        raise CommandFailed(security.with_flag_names(str(error)), EXIT_USAGE) from None
+        raise CommandFailed(
+            security.replace_argument_names_with_flags(str(error)), EXIT_USAGE
+        ) from None
     return {
         key: str(absolute_path(text)) if "_file" in key else text for key, text in texts.items()
     }

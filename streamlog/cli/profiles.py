@@ -69,7 +69,7 @@ class Profiles:
         That profile becomes the current one if `use` is set, or if no profile is current yet.
         """
         current = name if use or self.current is None else self.current
-        secured = self._security_without(name) | ({name: security} if security else {})
+        secured = self._security_of_other_profiles(name) | ({name: security} if security else {})
         return Profiles({**self.bootstraps, name: bootstrap}, current, secured)
 
     def with_current(self, name: str) -> Profiles:
@@ -82,14 +82,16 @@ class Profiles:
         self.bootstrap_of(name)
         rest = {each: value for each, value in self.bootstraps.items() if each != name}
         return Profiles(
-            rest, None if self.current == name else self.current, self._security_without(name)
+            rest,
+            None if self.current == name else self.current,
+            self._security_of_other_profiles(name),
         )
 
-    def _security_without(self, name: str) -> dict[str, Mapping[str, str]]:
+    def _security_of_other_profiles(self, name: str) -> dict[str, Mapping[str, str]]:
         return {each: value for each, value in self.security.items() if each != name}
 
 
-def check_name(name: str) -> str:
+def check_profile_name(name: str) -> str:
     """Return the name if it is a valid profile name. Raises CommandFailed otherwise."""
     if not _NAME_PATTERN.fullmatch(name):
         raise CommandFailed(

@@ -13,7 +13,7 @@ from collections.abc import Callable
 from types import TracebackType
 from typing import TYPE_CHECKING, Final, Self
 
-from streamlog.cli.escaping import printable_lines
+from streamlog.cli.escaping import escape_multiline_text
 from streamlog.cli.output import format_size, print_note
 
 if TYPE_CHECKING:
@@ -39,7 +39,7 @@ class StatusLine:
                 standard error and is erased at the end.
         """
         self._is_visible = sys.stderr.isatty() if shown is None else shown
-        self._is_result = is_result
+        self._is_command_output = is_result
         self._live_display: Live | None = None
 
     def __enter__(self) -> Self:
@@ -48,11 +48,11 @@ class StatusLine:
             from rich.live import Live
 
             self._live_display = Live(
-                console=Console(stderr=not self._is_result, force_terminal=True),
+                console=Console(stderr=not self._is_command_output, force_terminal=True),
                 auto_refresh=False,
-                transient=not self._is_result,
-                redirect_stdout=self._is_result,
-                redirect_stderr=self._is_result,
+                transient=not self._is_command_output,
+                redirect_stdout=self._is_command_output,
+                redirect_stderr=self._is_command_output,
                 vertical_overflow="crop",
             )
             self._live_display.start()
@@ -73,7 +73,7 @@ class StatusLine:
             from rich.text import Text
 
             self._live_display.update(
-                Text(printable_lines(text), no_wrap=True, overflow="ellipsis"), refresh=True
+                Text(escape_multiline_text(text), no_wrap=True, overflow="ellipsis"), refresh=True
             )
 
 
@@ -96,21 +96,21 @@ class ProgressDisplay:
         """
         self._total_records = total
         self._is_visible = sys.stderr.isatty() if shown is None else shown
-        self._status = StatusLine(shown=self._is_visible)
-        self._began_s = time.monotonic()
-        self._previous_sample = (self._began_s, 0, 0)
+        self._status_line = StatusLine(shown=self._is_visible)
+        self._started_at_s = time.monotonic()
+        self._previous_sample = (self._started_at_s, 0, 0)
         """The time, record count and byte count of the previous progress line, for computing rates."""
         self._refresh_task: asyncio.Task[None] | None = None
 
     @property
     def seconds(self) -> float:
         """The seconds that have passed since the progress display started."""
-        return time.monotonic() - self._began_s
+        return time.monotonic() - self._started_at_s
 
     async def __aenter__(self) -> Self:
-        self._began_s = time.monotonic()
-        self._previous_sample = (self._began_s, 0, 0)
-        self._status.__enter__()
+        self._started_at_s = time.monotonic()
+        self._previous_sample = (self._started_at_s, 0, 0)
+        self._status_line.__enter__()
         self._refresh_task = asyncio.create_task(self._refresh_forever())
         return self
 
@@ -123,7 +123,7 @@ class ProgressDisplay:
         if self._refresh_task is not None:
             self._refresh_task.cancel()
             await asyncio.wait([self._refresh_task])
-        self._status.__exit__(kind, error, traceback)
+        self._status_line.__exit__(kind, error, traceback)
 
     async def _refresh_forever(self) -> None:
         """Redraw the progress line every second. If the work stays stalled, show the reason instead."""
@@ -143,7 +143,7 @@ class ProgressDisplay:
                 if not self._is_visible and now_s - reported_s >= REPORT_INTERVAL_S:
                     print_note(line)
                     reported_s = now_s
-            self._status.show(line)
+            self._status_line.show(line)
 
     def render_line(self, now_s: float) -> str:
         """Return the progress line, with the rates since the previous call."""

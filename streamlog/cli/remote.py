@@ -237,14 +237,16 @@ def _run_event_loop(
         try:
             return await work
         except TopicUnknown as error:
-            message = f"{error}{await _suggest_name('topic', error, target)}"
+            message = f"{error}{await _suggest_similar_name('topic', error, target)}"
             if missing_topic and "topic create" not in message:
                 message += f"{'' if message.endswith('?') else ';'} {missing_topic}"
             raise CommandFailed(message) from error
         except QueueUnknown as error:
-            raise CommandFailed(f"{error}{await _suggest_name('queue', error, target)}") from error
+            raise CommandFailed(
+                f"{error}{await _suggest_similar_name('queue', error, target)}"
+            ) from error
         except GroupUnknown as error:
-            suggestion = await _suggest_name("group", error, target)
+            suggestion = await _suggest_similar_name("group", error, target)
             raise CommandFailed(
                 f"there is no group {_first_quoted_name(error)!r}{suggestion}"
             ) from error
@@ -258,7 +260,9 @@ def _run_event_loop(
     except ClientError as error:
         raise _to_command_failure(error, target) from error
     except ValueError as error:
-        raise CommandFailed(security.with_flag_names(str(error)), EXIT_USAGE) from error
+        raise CommandFailed(
+            security.replace_argument_names_with_flags(str(error)), EXIT_USAGE
+        ) from error
 
 
 def _to_command_failure(error: ClientError, target: TargetCluster) -> CommandFailed:
@@ -281,7 +285,7 @@ def _to_command_failure(error: ClientError, target: TargetCluster) -> CommandFai
         # The name or the value is wrong. A setting that needs a newer cluster has neither detail.
         return CommandFailed(str(error), EXIT_USAGE)
     if isinstance(error, TlsFailed):
-        return CommandFailed(security.with_flag_names(str(error)))
+        return CommandFailed(security.replace_argument_names_with_flags(str(error)))
     if not isinstance(error, ConnectionLost):
         return CommandFailed(str(error))
     if error.code == DEADLINE_EXCEEDED:
@@ -304,7 +308,7 @@ def _first_quoted_name(error: ClientError) -> str:
     return "" if quoted is None else quoted[1]
 
 
-async def _suggest_name(kind: str, error: ClientError, target: TargetCluster) -> str:
+async def _suggest_similar_name(kind: str, error: ClientError, target: TargetCluster) -> str:
     """Return a suggestion to append to an error about an unknown topic, consumer group or queue.
 
     Return "" if the existing names cannot be fetched.

@@ -85,7 +85,7 @@ def build_security(texts: Mapping[str, str], *, ask: bool) -> Security:
                 arguments[secret] = read(name, Path(arguments.pop(name)), once=True)
         return Security(**arguments)
     except ValueError as error:
-        raise CommandFailed(with_flag_names(str(error)), EXIT_USAGE) from None
+        raise CommandFailed(replace_argument_names_with_flags(str(error)), EXIT_USAGE) from None
 
 
 def lacks_password(texts: Mapping[str, str]) -> bool:
@@ -115,7 +115,7 @@ def ask_password(what: str, instead: str) -> str:
         raise typer.Abort from None
 
 
-def with_flag_names(message: str) -> str:
+def replace_argument_names_with_flags(message: str) -> str:
     """Replace names such as `ca_file` in a client's error message with flags such as `--ca-file`."""
     arguments = r"(?<!\S)(ca|cert|key|password|token)_file\b"
     return re.sub(arguments, lambda found: flag_name(found[0]), message)

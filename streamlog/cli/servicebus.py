@@ -38,7 +38,7 @@ def apply_emulator_config(
     Each subscription in the file ends up with exactly the rules in the file. Entities and messages
     are never deleted. The settings of an existing queue or subscription cannot be changed.
     """
-    from streamlog.tools.servicebus.apply import carry_out, changes_for
+    from streamlog.tools.servicebus.apply import apply_changes, plan_changes
     from streamlog.tools.servicebus.config import parse_config
     from streamlog.tools.servicebus.document import load_document
 
@@ -48,9 +48,9 @@ def apply_emulator_config(
 
     async def work() -> None:
         async with new_admin_client(target) as admin:
-            changes = await changes_for(admin, config)
+            changes = await plan_changes(admin, config)
             try:
-                await carry_out(admin, [] if dry_run else changes)
+                await apply_changes(admin, [] if dry_run else changes)
             except BaseException:
                 print_note("the file may be applied only in part; run the command again to finish")
                 raise

@@ -15,6 +15,6 @@ def replace_closed_streams() -> None:
             setattr(sys, name, Path(os.devnull).open(mode))  # noqa: SIM115 - open to the end
 
 
-def abandon_output(output: TextIO) -> None:
+def redirect_to_null_device(output: TextIO) -> None:
     """Redirect the output to the null device, so that Python's final flush cannot fail."""
     os.dup2(os.open(os.devnull, os.O_WRONLY), output.fileno())

@@ -105,7 +105,11 @@ def resolve_target(
     Raises CommandFailed for an invalid address, an unknown profile or an unreadable profiles file.
     """
     target = _resolve_by_precedence(bootstrap, profile, environment)
-    if bootstrap is None and profile is None and (ignored := _ignored_variables(environment)):
+    if (
+        bootstrap is None
+        and profile is None
+        and (ignored := _ignored_variable_warnings(environment))
+    ):
         note = (
             f"{' and '.join(ignored)}, so the command uses {target.bootstrap}, from {target.source}"
         )
@@ -113,7 +117,7 @@ def resolve_target(
     return target
 
 
-def _ignored_variables(environment: Mapping[str, str]) -> list[str]:
+def _ignored_variable_warnings(environment: Mapping[str, str]) -> list[str]:
     """Return a warning for each empty or misspelt STREAMLOG_BOOTSTRAP or STREAMLOG_PROFILE variable.
 
     Return [] if one of the two is set correctly.

@@ -76,7 +76,7 @@ def checked_offset(value: object) -> int:
     return checked_int("offset", value, 0, OFFSET_MAX)
 
 
-def checked_count(name: str, value: Any) -> int:
+def checked_uint32(name: str, value: Any) -> int:
     """Return an argument as an int, if it fits in an unsigned 32-bit field. The node may allow less."""
     return checked_int(name, value, 0, 2**32 - 1)
 
@@ -88,9 +88,11 @@ def checked_list(name: str, values: object, what: str = "a list") -> list[Any]:
     return list(values)
 
 
-def checked_counts(name: str, values: object) -> list[int]:
+def checked_uint32_list(name: str, values: object) -> list[int]:
     """Validate a list of non-negative whole numbers, such as node ids."""
-    return [checked_count(name, value) for value in checked_list(name, values, "a list of numbers")]
+    return [
+        checked_uint32(name, value) for value in checked_list(name, values, "a list of numbers")
+    ]
 
 
 def checked_settings(values: object) -> dict[str, str]:
@@ -125,7 +127,7 @@ def checked_settings(values: object) -> dict[str, str]:
     return found
 
 
-def checked_texts(name: str, values: object) -> list[str]:
+def checked_string_list(name: str, values: object) -> list[str]:
     """Validate a list of strings. A single string counts as a list of one."""
     found = [values] if isinstance(values, str) else checked_list(name, values)
     for value in found:
@@ -178,7 +180,7 @@ def is_utf8_encodable(value: str) -> bool:
     return True
 
 
-def topic_partition(pair: object) -> TopicPartition:
+def checked_topic_partition(pair: object) -> TopicPartition:
     """Validate a (topic, number) pair, and return it as a `TopicPartition`.
 
     A valid pair takes little time, because some callers check one for every record.
@@ -214,16 +216,16 @@ def topic_partitions(pairs: Iterable[object]) -> list[TopicPartition]:
     items = checked_list("partitions", pairs, "pairs (topic, number)")
     if len(items) == 1 and _is_collection_of_pairs(items[0]):
         items = list(items[0])
-    return [topic_partition(pair) for pair in items]
+    return [checked_topic_partition(pair) for pair in items]
 
 
-def checked_by_partition(name: str, values: object) -> dict[TopicPartition, Any]:
+def checked_partition_mapping(name: str, values: object) -> dict[TopicPartition, Any]:
     """Validate a mapping whose keys are (topic, number) pairs."""
     if not isinstance(values, Mapping):
         raise TypeError(
             f"{name} are {values!r}; give a dict with pairs (topic, number) as its keys"
         )
-    return {topic_partition(pair): value for pair, value in values.items()}
+    return {checked_topic_partition(pair): value for pair, value in values.items()}
 
 
 def _is_collection_of_pairs(value: object) -> bool:

@@ -18,7 +18,7 @@ _ASYNC_KEYWORD: Final = re.compile(r"\b(?:async|await) ")
 _CLASS_IMPORT: Final = re.compile(r"(?<=from streamlog\.client)(?= import \w+\n)")
 
 
-def class_docstring(own: str | None, counterpart: str | None) -> str | None:
+def blocking_class_docstring(own: str | None, counterpart: str | None) -> str | None:
     """Build the docstring of a blocking class from its `own` text and that of its asyncio class.
 
     The asyncio class contributes everything from "Args:" on, with the example as blocking code.
@@ -26,14 +26,14 @@ def class_docstring(own: str | None, counterpart: str | None) -> str | None:
     if own is None or counterpart is None:
         return own
     sections = counterpart[counterpart.rindex("\n", 0, counterpart.index("Args:")) :]
-    return f"{own.rstrip()}\n{_CLASS_IMPORT.sub('.sync', _without_await(sections))}"
+    return f"{own.rstrip()}\n{_CLASS_IMPORT.sub('.sync', _with_blocking_example(sections))}"
 
 
 def documented_as(counterpart: Callable[..., object]) -> Callable[[FunctionT], FunctionT]:
     """Return a decorator that gives a blocking method the docstring of the matching asyncio method."""
 
     def document(method: FunctionT) -> FunctionT:
-        method.__doc__ = counterpart.__doc__ and _without_await(counterpart.__doc__)
+        method.__doc__ = counterpart.__doc__ and _with_blocking_example(counterpart.__doc__)
         return method
 
     return document
@@ -49,7 +49,7 @@ def wrapper_of(counterpart: Callable[..., object]) -> Callable[[FunctionT], Func
     return describe
 
 
-def _without_await(docstring: str) -> str:
+def _with_blocking_example(docstring: str) -> str:
     """Rewrite the example, which is the last section of a docstring, to blocking code."""
     text, heading, example = docstring.partition(_EXAMPLE)
     return text + heading + _ASYNC_KEYWORD.sub("", example)

@@ -32,7 +32,7 @@ def call_non_async(
     result = function(*args, **kwargs)
     if result is not None and iscoroutine(result):
         result.close()
-        raise TypeError(f"{name_of(function)} returned a coroutine, which nobody awaits here")
+        raise TypeError(f"{function_name(function)} returned a coroutine, which nobody awaits here")
     return result
 
 
@@ -48,12 +48,12 @@ def call_and_log_errors(
             raise
         on_exit(error)
     except BaseException:  # Even a callback's CancelledError must not cancel the client.
-        log_failure(callback)
+        log_callback_failure(callback)
 
 
-def log_failure(callback: Callable[..., object], **fields: object) -> None:
+def log_callback_failure(callback: Callable[..., object], **fields: object) -> None:
     """Log the current exception as a failure of this callback. Call it in an `except` block."""
-    LOG.exception("callback_failed", extra={"callback": name_of(callback), **fields})
+    LOG.exception("callback_failed", extra={"callback": function_name(callback), **fields})
 
 
 def as_application_error(error: BaseException) -> Exception | None:
@@ -72,7 +72,7 @@ def as_application_error(error: BaseException) -> Exception | None:
     return failure
 
 
-def name_of(callback: Callable[..., object]) -> str:
+def function_name(callback: Callable[..., object]) -> str:
     """Return a function's name for logs and errors, looking through a `functools.partial`."""
     function = getattr(callback, "func", callback)
     return getattr(function, "__qualname__", type(function).__name__)

@@ -13,7 +13,7 @@ from streamlog.client.arguments import Milliseconds, as_ms, check_range, check_t
 from streamlog.client.connections.cluster_metadata import (
     CallPolicy,
     ClusterMetadata,
-    call_policy,
+    checked_call_policy,
     parse_bootstrap,
 )
 from streamlog.client.connections.shared_channels import SharedChannels
@@ -26,9 +26,9 @@ from streamlog.client.produce.record_encoder import Headers
 from streamlog.client.queues.handlers import close_in_background
 from streamlog.client.queues.message import Duration, Message
 from streamlog.client.queues.message_sender import QueueMessageSender
-from streamlog.client.queues.queue import Queue, finish_runs, is_called_by_handler
+from streamlog.client.queues.queue import Queue, is_called_by_handler, stop_queue_workers
 from streamlog.client.queues.request_reply import RequestReplyClient, Server
-from streamlog.client.queues.schedule import ScheduleOperations
+from streamlog.client.queues.schedule import ScheduledMessageMethods
 from streamlog.client.reading import ReadBound, Reading, ReadSelection, checked_read_selection
 from streamlog.client.records import ConsumerRecord
 from streamlog.client.security import Security
@@ -48,7 +48,7 @@ if TYPE_CHECKING:
 ChildT = TypeVar("ChildT", Producer, Consumer, Admin, Queue, Table)
 
 
-class Client(ScheduleOperations):
+class Client(ScheduledMessageMethods):
     """The entry point to a cluster, with one set of connections and settings.
 
     A client creates producers, consumers, tables, queues, admins and readings. It also schedules
@@ -100,16 +100,16 @@ class Client(ScheduleOperations):
         self.settings: dict[str, Any] = {
             "bootstrap": bootstrap,
             "client_id": client_id,
-            "policy": call_policy(policy),
+            "policy": checked_call_policy(policy),
             "environment": replace(environment, connector=self._channels),
         }
         """The keyword arguments that this client passes to every object that it creates."""
         self._clock = environment.clock
         self._children: WeakSet[Producer | Consumer | Admin | Queue | Table] = WeakSet()
-        self._requests = RequestReplyClient(proxy(self), environment)
-        self._jobs = QueueMessageSender(self.settings)
+        self._request_reply = RequestReplyClient(proxy(self), environment)
+        self._queue_sender = QueueMessageSender(self.settings)
         self._metadata: ClusterMetadata | None = None
-        self._schemas: SchemaCache | None = None
+        self._schema_cache: SchemaCache | None = None
         self._schema_loop_guard = LoopGuard("deserializer")
         self._close_lock = asyncio.Lock()
         self._closed = False
@@ -241,7 +241,7 @@ class Client(ScheduleOperations):
         settings.
         """
         if not options.keys() & {*self.settings, "tracing"}:
-            queue._sender = self._jobs  # noqa: SLF001 - this is a part of the client
+            queue._sender = self._queue_sender  # noqa: SLF001 - this is a part of the client
 
     async def request(
         self,
@@ -280,7 +280,7 @@ class Client(ScheduleOperations):
                 print(reply.value)
             ```
         """
-        return await self._requests.one(topic, value, key, headers, timeout)
+        return await self._request_reply.one(topic, value, key, headers, timeout)
 
     async def request_many(
         self,
@@ -313,7 +313,7 @@ class Client(ScheduleOperations):
             TimeoutError: The cluster did not acknowledge the request itself in time.
             TopicUnknown: No server has ever been started for the topic.
         """
-        return await self._requests.request_many(topic, value, key, headers, replies, timeout)
+        return await self._request_reply.request_many(topic, value, key, headers, replies, timeout)
 
     def serve(
         self,
@@ -436,11 +436,11 @@ class Client(ScheduleOperations):
         from streamlog.client.schemas.cache import SchemaCache
         from streamlog.client.schemas.deserializer import SchemaDeserializer
 
-        self._schemas = self._schemas or SchemaCache(self.admin(), expects_schemas=True)
+        self._schema_cache = self._schema_cache or SchemaCache(self.admin(), expects_schemas=True)
         with suppress(RuntimeError):  # Without a running loop, the first use binds it.
             asyncio.get_running_loop()
             self._check_may_fetch_schemas()
-        return SchemaDeserializer(self._schemas, self._check_may_fetch_schemas, into)
+        return SchemaDeserializer(self._schema_cache, self._check_may_fetch_schemas, into)
 
     def _check_may_fetch_schemas(self) -> None:
         """Raise if this client is closed, or if its deserializers belong to another event loop."""
@@ -568,21 +568,21 @@ class Client(ScheduleOperations):
     async def _close(self, handlers_ms: float | None, producers_ms: float | None) -> None:
         """Wait up to `handlers_ms` for running queue handlers, and then close everything."""
         try:
-            await finish_runs(self._queues(), handlers_ms)
+            await stop_queue_workers(self._queues(), handlers_ms)
         finally:
             async with self._close_lock:
                 await self._close_children(producers_ms)
 
     async def _close_children(self, timeout_ms: float | None) -> None:
         self._closed = True
-        await self._requests.close()
+        await self._request_reply.close()
         errors: list[ClientError] = []
         for each in sorted(self._children, key=lambda made: isinstance(made, Producer)):
             try:
                 await (each.close(timeout_ms) if isinstance(each, Producer) else each.close())
             except ClientError as error:
                 errors.append(error)
-        await self._jobs.close()
+        await self._queue_sender.close()
         if self._metadata is not None:
             await self._metadata.connections.close()
         await self._channels.close()

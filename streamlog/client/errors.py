@@ -437,7 +437,7 @@ _ERROR_CLASS_BY_REASON: Mapping[str, type[ClientError]] = {
 }
 
 
-def from_wire(error: Error) -> ClientError:
+def error_from_proto(error: Error) -> ClientError:
     """Convert a protobuf `Error` from a node's response to the matching subclass of ClientError."""
     return _ERROR_CLASS_BY_REASON.get(error.reason, ClientError)(
         error.message,
@@ -450,7 +450,7 @@ def from_wire(error: Error) -> ClientError:
     )
 
 
-def from_transport(error: TransportError, address: str) -> ClientError:
+def error_from_transport(error: TransportError, address: str) -> ClientError:
     """Convert a failed gRPC call to a ClientError, by its status details or else by its status code.
 
     Without details, a call that was sent counts as `indefinite`, because the code does not say whether
@@ -552,6 +552,6 @@ def closed_error(what: str) -> ClientClosed:
     return ClientClosed(f"the {what} is closed", code=FAILED_PRECONDITION)
 
 
-def plain_message(error: ClientError) -> str:
+def message_without_grpc_prefix(error: ClientError) -> str:
     """Return an error's message without gRPC's boilerplate about a failed connection."""
     return _GRPC_PREAMBLE.sub("", error.message)

@@ -17,7 +17,7 @@ from queue import SimpleQueue
 from typing import Any, Final, Self, TypeVar
 
 from streamlog.client.arguments import check_functions, checked_int
-from streamlog.client.callbacks import call_non_async, name_of
+from streamlog.client.callbacks import call_non_async, function_name
 from streamlog.client.errors import TimeLimitExceeded
 
 THREADS_MAX: Final = 1_000
@@ -38,7 +38,7 @@ def check_handler(handler: object) -> None:
     for function in (handler, type(handler).__call__):
         if isgeneratorfunction(function) or isasyncgenfunction(function):
             raise TypeError(
-                f"the handler {name_of(handler)} is a generator function, so calling it would not"
+                f"the handler {function_name(handler)} is a generator function, so calling it would not"
                 " run its code; give a function without `yield`"
             )
 
@@ -133,7 +133,7 @@ class HandlerThreads:
     def __init__(self, name: str) -> None:
         self._name = name
         self._calls: SimpleQueue[HandlerCall | None] = SimpleQueue()
-        self._idle = threading.Semaphore(0)
+        self._idle_threads = threading.Semaphore(0)
 
     def __enter__(self) -> Self:
         return self
@@ -145,7 +145,7 @@ class HandlerThreads:
     def start(self, function: Callable[..., object], *args: object) -> HandlerCall:
         """Start calling a function in a thread. This must be called on the event loop."""
         call = HandlerCall(function, args)
-        if not self._idle.acquire(blocking=False):
+        if not self._idle_threads.acquire(blocking=False):
             threading.Thread(target=self._run_calls, name=self._name, daemon=True).start()
         self._calls.put(call)
         return call
@@ -161,7 +161,7 @@ class HandlerThreads:
             if call.was_interrupted:  # The interruption must never reach another handler.
                 call.notify_ended()
                 return
-            self._idle.release()
+            self._idle_threads.release()
             call.notify_ended()
             del call  # An idle thread must not keep a message, or its queue, alive.
         self._calls.put(None)

@@ -25,11 +25,11 @@ class LoopGuard:
     matches no thread.
     """
 
-    __slots__ = ("__weakref__", "_loop", "_pid", "_what", "thread")
+    __slots__ = ("__weakref__", "_loop", "_name_in_errors", "_pid", "thread")
 
     def __init__(self, what: str) -> None:
         """Create an unbound guard. `what` names the guarded object in errors."""
-        self._what = what
+        self._name_in_errors = what
         self._pid = os.getpid()
         self._loop: asyncio.AbstractEventLoop | None = None
         self.thread = NOT_BOUND
@@ -75,7 +75,7 @@ class LoopGuard:
         )
 
     def _wrong_use_error(self, how: str, remedy: str) -> WrongUse:
-        return WrongUse(f"the {self._what} {how}; {remedy}")
+        return WrongUse(f"the {self._name_in_errors} {how}; {remedy}")
 
 
 _USE_SYNC_HINT = "use streamlog.client.sync from threads and scripts"
@@ -85,9 +85,9 @@ _ALL_GUARDS: Final[WeakSet[LoopGuard]] = WeakSet()
 """All guards in this process, so that a fork can reset them."""
 
 
-def _after_fork() -> None:
+def _unbind_guards_after_fork() -> None:
     for home in _ALL_GUARDS:
         home.thread = NOT_BOUND
 
 
-os.register_at_fork(after_in_child=_after_fork)
+os.register_at_fork(after_in_child=_unbind_guards_after_fork)

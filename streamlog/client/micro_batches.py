@@ -15,16 +15,18 @@ from dataclasses import replace
 from streamlog.client.splits import Split
 
 
-def next_position(position: Sequence[Split], logs: Sequence[Split], limit: int) -> list[Split]:
+def plan_next_micro_batch(
+    position: Sequence[Split], logs: Sequence[Split], limit: int
+) -> list[Split]:
     """Return how far each partition will have been read after the next micro-batch.
 
     `position` says how far each has been read so far, and `logs` has the offset ranges that exist. The
     micro-batch gets at most `limit` offsets, shared evenly among the partitions that have unread ones.
     A new partition is read from its start.
     """
-    known = _by_partition(position)
+    known = _splits_by_partition(position)
     behind = []
-    for key, log in _by_partition(logs).items():
+    for key, log in _splits_by_partition(logs).items():
         read = known.get(key, replace(log, end=log.start))
         read = replace(read, end=max(read.end, log.start))
         behind.append((max(log.end - read.end, 0), read))
@@ -38,10 +40,10 @@ def next_position(position: Sequence[Split], logs: Sequence[Split], limit: int) 
 
 def splits_between(start: Sequence[Split], end: Sequence[Split]) -> list[Split]:
     """Return the offset ranges that a micro-batch reads to get from position `start` to `end`."""
-    known = _by_partition(start)
+    known = _splits_by_partition(start)
     return [
         replace(split, start=known[key].end) if key in known else split
-        for key, split in _by_partition(end).items()
+        for key, split in _splits_by_partition(end).items()
     ]
 
 
@@ -50,8 +52,8 @@ def describe_data_loss(position: Sequence[Split], logs: Sequence[Split]) -> list
 
     `position` says how far each partition has been read, and `logs` has the offset ranges that exist.
     """
-    known = _by_partition(position)
-    there = _by_partition(logs)
+    known = _splits_by_partition(position)
+    there = _splits_by_partition(logs)
     topics = {(read.cluster_id, read.topic_id) for read in known.values()}
     found = [
         f"{read.topic}/{read.partition} was deleted, is in another cluster, or is not selected now"
@@ -68,5 +70,5 @@ def describe_data_loss(position: Sequence[Split], logs: Sequence[Split]) -> list
     return found
 
 
-def _by_partition(splits: Iterable[Split]) -> dict[tuple[str, int, int], Split]:
+def _splits_by_partition(splits: Iterable[Split]) -> dict[tuple[str, int, int], Split]:
     return {(split.cluster_id, split.topic_id, split.partition): split for split in splits}

@@ -26,10 +26,10 @@ from streamlog.client.arguments import (
     topic_name,
 )
 from streamlog.client.consume.consumer import Consumer
-from streamlog.client.consume.starting import as_milliseconds, check_time
+from streamlog.client.consume.starting import check_start_time, start_time_to_unix_ms
 from streamlog.client.operate.admin import Admin
 from streamlog.client.records import ConsumerBatch, ConsumerRecord, TopicPartition
-from streamlog.client.scan import OffsetRange, Scan
+from streamlog.client.scan import OffsetRange, OffsetRangeScan
 from streamlog.client.splits import Split, check_same_topic, divide_split
 from streamlog.client.transport import ClientClock
 
@@ -94,7 +94,7 @@ class ReadSelection:
         for name in ("start", "end"):
             place = getattr(self, name)
             if isinstance(place, datetime | timedelta):
-                check_time(name, place)
+                check_start_time(name, place)
             elif isinstance(place, int):
                 check_range(name, place, 0, 2**63 - 1)
             elif place not in ("earliest", "latest", "now"):
@@ -148,7 +148,7 @@ class Reading:
         self._make_admin = make_admin
         self._clock = clock
         self._has_deserializer = deserializes
-        self._scan: Scan | None = None
+        self._scan: OffsetRangeScan | None = None
         self._record_count = 0
 
     @property
@@ -252,7 +252,7 @@ class Reading:
         from streamlog.client.arrow.pipeline import (
             infer_registered_schema,
             infer_schema,
-            record_batches,
+            read_record_batches,
         )
         from streamlog.client.arrow.values import ArrowLayout
         from streamlog.client.schemas.cache import SchemaCache
@@ -276,7 +276,7 @@ class Reading:
                 layout = ArrowLayout(fields, keep_invalid)
                 consumer.assign([])  # This clears the pauses of the first pass.
             scan = self._start_scan(consumer, ranges)
-            async with aclosing(record_batches(scan, layout, cache, threads)) as batches:
+            async with aclosing(read_record_batches(scan, layout, cache, threads)) as batches:
                 async for batch in batches:
                     self._record_count += len(batch)
                     yield batch
@@ -367,9 +367,9 @@ class Reading:
         whole = [Split(*pair, start, end, *ids[pair.topic]) for pair, start, end in ranges]
         return [part for split in whole for part in divide_split(split, most)]
 
-    def _start_scan(self, consumer: Consumer, ranges: list[OffsetRange]) -> Scan:
+    def _start_scan(self, consumer: Consumer, ranges: list[OffsetRange]) -> OffsetRangeScan:
         self._record_count = 0
-        self._scan = Scan(consumer, ranges)
+        self._scan = OffsetRangeScan(consumer, ranges)
         return self._scan
 
     async def _resolve_ranges(self, consumer: Consumer) -> list[OffsetRange]:
@@ -385,8 +385,8 @@ class Reading:
         pairs = await self._selected_partitions(consumer, wanted)
         first = await consumer.beginning_offsets(pairs)
         last = await consumer.end_offsets(pairs)
-        starts = await self._resolve_bound(consumer, wanted.start, first, last)
-        ends = await self._resolve_bound(consumer, wanted.end, first, last)
+        starts = await self._resolve_start_or_end(consumer, wanted.start, first, last)
+        ends = await self._resolve_start_or_end(consumer, wanted.end, first, last)
         return [OffsetRange(pair, start, max(start, ends[pair])) for pair, start in starts.items()]
 
     async def _topic_and_cluster_ids(
@@ -417,7 +417,7 @@ class Reading:
                 pairs.append(TopicPartition(topic, number))
         return pairs
 
-    async def _resolve_bound(
+    async def _resolve_start_or_end(
         self,
         consumer: Consumer,
         place: ReadBound,
@@ -436,6 +436,6 @@ class Reading:
             return {pair: min(max(place, first[pair]), last[pair]) for pair in first}
         assert isinstance(place, datetime | timedelta)
         now_ms = self._clock.wall_ms()
-        time = as_milliseconds(place, now_ms) if isinstance(place, timedelta) else place
+        time = start_time_to_unix_ms(place, now_ms) if isinstance(place, timedelta) else place
         found = await consumer.offsets_for_times(dict.fromkeys(first, time))
         return {pair: min(at.offset, last[pair]) for pair, at in found.items()}

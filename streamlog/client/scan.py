@@ -39,10 +39,10 @@ class BatchSlice(NamedTuple):
     end: int
 
 
-class Scan:
+class OffsetRangeScan:
     """Reads fixed offset ranges of partitions once, with a consumer.
 
-    Iterate over either `records` for decoded records, or `slices` for undecoded batches.
+    Iterate over either `records` for decoded records, or `batch_slices` for undecoded batches.
     """
 
     def __init__(self, consumer: Consumer, ranges: Sequence[OffsetRange]) -> None:
@@ -52,7 +52,7 @@ class Scan:
         for pair, start, end in ranges:
             if start < end:
                 self._remaining_ranges.setdefault(pair, deque()).append((start, end))
-        self._retries: dict[TopicPartition, int] = {}
+        self._checksum_retries: dict[TopicPartition, int] = {}
         self.offsets_total = sum(end - start for _, start, end in ranges)
         self.offsets_passed = 0
 
@@ -70,11 +70,11 @@ class Scan:
                     records = [each for each in records if each.offset < end]
                 if records:
                     yield ConsumerBatch(pair.topic, pair.partition, records)
-                await self._advance(pair, await self._consumer.position(pair))
+                await self._advance_range(pair, await self._consumer.position(pair))
             if not polled:
-                await self._advance_all()
+                await self._advance_all_ranges()
 
-    async def slices(self) -> AsyncGenerator[BatchSlice, None]:
+    async def batch_slices(self) -> AsyncGenerator[BatchSlice, None]:
         """Yield the undecoded batches that cover the offset ranges.
 
         Raises ClientError, also if leaders do not answer within the policy's total timeout.
@@ -86,7 +86,7 @@ class Scan:
                 async with asyncio.timeout(POLL_MS / 1_000):
                     stored = await anext(batches)
             except TimeoutError:
-                await self._advance_all()
+                await self._advance_all_ranges()
                 # A fetch retries forever, but this call raises if the leaders are unreachable.
                 await self._consumer.end_offsets(self._remaining_ranges)
                 batches = self._consumer.stored_batches()
@@ -94,25 +94,25 @@ class Scan:
             pair = TopicPartition(stored.topic, stored.partition)
             start, end = self._remaining_ranges[pair][0]
             if not stored.batch.format_and_flags & CONTROL:
-                if not self._is_intact(pair, stored):
+                if not self._has_valid_checksum(pair, stored):
                     await self._consumer.seek(pair, stored.from_offset)
                     continue
                 yield BatchSlice(stored.topic, stored.batch, start, end)
-            await self._advance(pair, stored.end_offset)
+            await self._advance_range(pair, stored.end_offset)
 
-    def _is_intact(self, pair: TopicPartition, stored: StoredBatch) -> bool:
+    def _has_valid_checksum(self, pair: TopicPartition, stored: StoredBatch) -> bool:
         """Return whether a batch's checksum is correct. If not, the caller fetches the batch again.
 
         The check must come before later batches are read. Raises DataCorrupt after repeated failures,
         or if a retry cannot help.
         """
-        retries = self._retries.pop(pair, 0)
+        retries = self._checksum_retries.pop(pair, 0)
         try:
             checked_payload(stored.batch, stored.topic)
         except DataCorrupt as error:
             if not error.retriable or retries == CORRUPT_RETRIES_MAX:
                 raise
-            self._retries[pair] = retries + 1
+            self._checksum_retries[pair] = retries + 1
             return False
         return True
 
@@ -121,16 +121,16 @@ class Scan:
         for pair, ranges in self._remaining_ranges.items():
             await self._consumer.seek(pair, ranges[0][0])
 
-    async def _advance_all(self) -> None:
+    async def _advance_all_ranges(self) -> None:
         """Shorten every partition's remaining range to the consumer's position, after an empty poll.
 
         A position can move without any records, past an offset gap or records that retention deleted.
         """
         for pair in list(self._remaining_ranges):
-            await self._advance(pair, await self._consumer.position(pair))
-        await self._transaction_watch.note_unfinished(self._remaining_ranges)
+            await self._advance_range(pair, await self._consumer.position(pair))
+        await self._transaction_watch.warn_if_blocked(self._remaining_ranges)
 
-    async def _advance(self, pair: TopicPartition, position: int) -> None:
+    async def _advance_range(self, pair: TopicPartition, position: int) -> None:
         ranges = self._remaining_ranges[pair]
         start, end = ranges.popleft()
         self.offsets_passed += min(position, end) - start

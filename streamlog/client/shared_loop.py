@@ -130,9 +130,9 @@ class LoopCalls:
     """One blocking client object's handle on the shared event loop, which runs its calls there."""
 
     def __init__(self, what: str) -> None:
-        self._what = what
+        self._name_in_errors = what
         self._pid = os.getpid()
-        self._pending_exit: BaseException | None = None
+        self._pending_exit_error: BaseException | None = None
         """The exception that a callback raised to end the program."""
         self._waiting: dict[Future[Any], None] = {}
         self._close_function: CloseFunction | None = None
@@ -167,7 +167,7 @@ class LoopCalls:
             if self._close_function is not None:
                 await self._close_function()
         except ClientError as error:
-            message = f"a {self._what} was not closed: {error}; call close(), or use it in `with`"
+            message = f"a {self._name_in_errors} was not closed: {error}; call close(), or use it in `with`"
             warnings.warn(message, RuntimeWarning, stacklevel=1)
         finally:
             self.close()
@@ -176,7 +176,7 @@ class LoopCalls:
         """Raise WrongUse in a fork of the process that made the object."""
         if os.getpid() != self._pid:
             raise WrongUse(
-                f"the {self._what} was made in process {self._pid} and is used in its fork"
+                f"the {self._name_in_errors} was made in process {self._pid} and is used in its fork"
                 f" {os.getpid()}; make it after the fork"
             )
 
@@ -189,13 +189,13 @@ class LoopCalls:
         self.check_process()
         self._raise_pending_exit()
         if self.is_closed:
-            raise closed_error(self._what)
+            raise closed_error(self._name_in_errors)
         try:
             asyncio.get_running_loop()
         except RuntimeError:
             return
         raise WrongUse(
-            f"the {self._what} would block the event loop that runs in this thread; use"
+            f"the {self._name_in_errors} would block the event loop that runs in this thread; use"
             " streamlog.client there"
         )
 
@@ -206,12 +206,12 @@ class LoopCalls:
         except BaseException:
             work.close()
             raise
-        future = self._schedule_with_exit_routing(
+        future = self._schedule_and_forward_exits(
             partial(asyncio.run_coroutine_threadsafe, work, self._loop)
         )
         self._waiting[future] = None
         try:
-            _wait_for(future)
+            _block_until_done(future)
             return future.result()
         except CancelledError:
             self._raise_pending_exit()
@@ -241,21 +241,21 @@ class LoopCalls:
             raise
         woken: Future[None] = Future()
         self._waiting[woken] = None
-        future = self._schedule_with_exit_routing(
-            partial(asyncio.run_coroutine_threadsafe, _exception_of(work), self._loop)
+        future = self._schedule_and_forward_exits(
+            partial(asyncio.run_coroutine_threadsafe, _await_and_return_exception(work), self._loop)
         )
 
         def finish() -> None:
             if not future.done():
                 # One more turn of the loop lets the work begin before it is stopped.
                 self.call_soon(partial(self._loop.call_soon, stop))
-                _wait_for(future)
+                _block_until_done(future)
 
         try:
             with exit_on_sigterm():
                 future.add_done_callback(lambda _: woken.cancel())
                 atexit.register(finish)  # For a worker that runs in a daemon thread.
-                _wait_for(woken)
+                _block_until_done(woken)
         finally:
             try:
                 finish()
@@ -267,7 +267,7 @@ class LoopCalls:
         if (error := future.result()) is not None:
             raise error
 
-    def _schedule_with_exit_routing(self, schedule: Callable[[], ResultT]) -> ResultT:
+    def _schedule_and_forward_exits(self, schedule: Callable[[], ResultT]) -> ResultT:
         """Call `schedule` so that a `sys.exit` in a callback of the scheduled work reaches this object.
 
         `forward_exit` then raises it in the application's thread.
@@ -283,13 +283,13 @@ class LoopCalls:
 
         That is the thread that waits for this object now, or that calls it next.
         """
-        self._pending_exit = error
+        self._pending_exit_error = error
         for future in list(self._waiting):
             future.cancel()
 
     def _raise_pending_exit(self) -> None:
-        error = self._pending_exit
-        self._pending_exit = None
+        error = self._pending_exit_error
+        self._pending_exit_error = None
         if error is not None:
             raise error
 
@@ -299,9 +299,9 @@ class LoopCalls:
 
     def call_soon(self, callback: Callable[[], object]) -> None:
         """Schedule a function in the loop's thread."""
-        self._schedule_with_exit_routing(partial(self._loop.call_soon_threadsafe, callback))
+        self._schedule_and_forward_exits(partial(self._loop.call_soon_threadsafe, callback))
 
-    def stop_soon(self, stop: Callable[[], None]) -> None:
+    def call_soon_unless_ended(self, stop: Callable[[], None]) -> None:
         """Schedule `stop` on the shared event loop from any thread. Do nothing if the loop has ended."""
         with suppress(RuntimeError):
             self.call_soon(stop)
@@ -313,14 +313,14 @@ class LoopCalls:
             SHARED_LOOP.release(self)
 
 
-def _wait_for(future: Future[Any]) -> None:
+def _block_until_done(future: Future[Any]) -> None:
     """Block until the future is done or cancelled, and let signal handlers run meanwhile."""
     while not future.done():
         with suppress(TimeoutError, CancelledError):
             future.exception(SIGNAL_POLL_S)
 
 
-async def _exception_of(work: Awaitable[None]) -> BaseException | None:
+async def _await_and_return_exception(work: Awaitable[None]) -> BaseException | None:
     """Await the work and return its exception, so that SystemExit does not end the shared loop."""
     try:
         await work

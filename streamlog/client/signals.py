@@ -31,7 +31,7 @@ _REPLACED_HANDLERS: Final[dict[int, tuple[Handler, Any]]] = {}
 """For each signal that was taken over: this module's handler, and the one that it replaced."""
 
 
-def _install_if_default(number: int, handler: Handler) -> bool:
+def _install_handler_if_default(number: int, handler: Handler) -> bool:
     """Install a signal handler unless the application has its own. Return whether it was installed."""
     if threading.current_thread() is not threading.main_thread():
         return False
@@ -64,7 +64,7 @@ def exit_on_sigterm() -> Iterator[None]:
         _restore_handlers()
         raise SystemExit(EXIT_TERMINATED)
 
-    was_taken = _install_if_default(signal.SIGTERM, terminate)
+    was_taken = _install_handler_if_default(signal.SIGTERM, terminate)
     try:
         yield
     finally:
@@ -72,7 +72,7 @@ def exit_on_sigterm() -> Iterator[None]:
             _restore_handlers()
 
 
-class _LoopWorkers:
+class _WorkerSignalHandler:
     """Stops the workers on the main thread's event loop when Ctrl-C or SIGTERM arrives.
 
     The signal's usual effect is delayed until all workers have ended.
@@ -94,7 +94,7 @@ class _LoopWorkers:
         elif not self._stop_functions:
             self._wake_periodically()
             for number in (signal.SIGINT, signal.SIGTERM):
-                _install_if_default(number, self._on_signal)
+                _install_handler_if_default(number, self._on_signal)
         self._stop_functions.append(stop)
 
     def remove(self, stop: Callable[[], None]) -> None:
@@ -112,7 +112,7 @@ class _LoopWorkers:
         for stop in self._stop_functions:
             self._loop.call_soon_threadsafe(stop)
 
-    async def pass_signal_on(self) -> None:
+    async def deliver_delayed_signal(self) -> None:
         """Wait for all workers to end, and then let the delayed Ctrl-C or SIGTERM end the program.
 
         If several workers call this, only the first delivers the signal.
@@ -121,13 +121,13 @@ class _LoopWorkers:
         number = self.received_signal
         self.received_signal = None
         if number == signal.SIGTERM:
-            _terminate()
+            _exit_as_terminated()
         elif number is not None:
             signal.raise_signal(number)
         await asyncio.sleep(0)  # asyncio.run answers Ctrl-C by cancelling the main task.
 
 
-def _terminate() -> None:
+def _exit_as_terminated() -> None:
     """Exit with SIGTERM's code, after the main task has been cancelled and has unwound.
 
     Raising SystemExit in another task would end the event loop before the main task cleans up.
@@ -150,7 +150,7 @@ def _is_main_task(task: asyncio.Task[Any]) -> bool:
     )
 
 
-_WORKERS_BY_LOOP: Final[dict[asyncio.AbstractEventLoop, _LoopWorkers]] = {}
+_WORKERS_BY_LOOP: Final[dict[asyncio.AbstractEventLoop, _WorkerSignalHandler]] = {}
 
 
 @asynccontextmanager
@@ -164,11 +164,11 @@ async def stop_on_signals(stop: Callable[[], None]) -> AsyncIterator[None]:
     if not has_signals or threading.current_thread() is not threading.main_thread():
         yield
         return
-    workers = _WORKERS_BY_LOOP.setdefault(loop, _LoopWorkers(loop))
+    workers = _WORKERS_BY_LOOP.setdefault(loop, _WorkerSignalHandler(loop))
     workers.add(stop)
     try:
         yield
     finally:
         workers.remove(stop)
     if workers.received_signal is not None:
-        await workers.pass_signal_on()
+        await workers.deliver_delayed_signal()

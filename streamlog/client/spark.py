@@ -127,7 +127,7 @@ class StreamlogDataSource(DataSource):
         """
         if self.options.get("values", "bytes") == "bytes":
             return from_arrow_schema(RECORD_SCHEMA)
-        options = _Options(self.options, "end", "maxOffsetsPerTrigger")
+        options = _DataSourceOptions(self.options, "end", "maxOffsetsPerTrigger")
         self._values = options.infer_value_schema()
         return from_arrow_schema(options.columns(self._values), prefer_timestamp_ntz=True)
 
@@ -154,7 +154,7 @@ class StreamlogDataSource(DataSource):
         return _StreamReader(self.options, schema, self._values, "maxOffsetsPerTrigger")
 
 
-class _Options:
+class _DataSourceOptions:
     """The parsed options of the Spark data source, with the columns that follow from them.
 
     The constructor raises ValueError for a bad option.
@@ -170,7 +170,7 @@ class _Options:
             raise ValueError("the option bootstrap is missing; give host:port of some nodes")
         if (form := options.get("values", "bytes")) not in ("bytes", "schema"):
             raise ValueError(f"values is {form!r}; allowed are bytes and schema")
-        self._fails_on_loss = _bool_option(options, "failOnDataLoss", "true")
+        self._fail_on_data_loss = _bool_option(options, "failOnDataLoss", "true")
         self._keep_invalid = _bool_option(options, "keepInvalid", "false")
         texts = {
             name: options[option] for option, name in _SECURITY_OPTIONS.items() if option in options
@@ -178,7 +178,7 @@ class _Options:
         security = Security(**security_arguments(texts)) if texts else None
         self._connect = partial(Client, options["bootstrap"], client_id="spark", security=security)
         names = f"{options.get('topics', '')},{options.get('path', '')}"
-        self._range = ReadSelection(
+        self._selection = ReadSelection(
             tuple(names.replace(",", " ").split()),
             options.get("pattern", ""),
             start=_parse_bound("start", options.get("start", "earliest")),
@@ -189,8 +189,8 @@ class _Options:
         )
         self._records_per_trigger = _positive_int_option(options, "maxOffsetsPerTrigger")
 
-    def _splits(self, client: Client, start: ReadBound) -> list[Split]:
-        wanted = self._range
+    def _look_up_splits(self, client: Client, start: ReadBound) -> list[Split]:
+        wanted = self._selection
         return client.read(
             wanted.topics, pattern=wanted.pattern, start=start, end=wanted.end
         ).splits()
@@ -198,9 +198,9 @@ class _Options:
     def infer_value_schema(self) -> pa.Schema:
         """Read the topics' existing values, and return an Arrow schema of their fields for Spark."""
         with self._connect() as client:
-            splits = self._splits(client, self._range.start)
-            if self._range.start == "now":
-                logs = self._splits(client, "earliest")
+            splits = self._look_up_splits(client, self._selection.start)
+            if self._selection.start == "now":
+                logs = self._look_up_splits(client, "earliest")
                 splits = [replace(s, start=max(s.start, s.end - SAMPLE_OFFSETS)) for s in logs]
             reading = client.read_splits(splits, below_start="earliest")
             fields = reading.value_schema(keep_invalid=self._keep_invalid)
@@ -215,7 +215,7 @@ class _Options:
         return ArrowLayout(values, self._keep_invalid).schema
 
 
-class _Reader(_Options):
+class _SplitReader(_DataSourceOptions):
     """The base class of the batch and stream readers. It reads one offset range in each Spark task.
 
     The constructor raises ValueError for a bad option, or if the query's columns are not the source's.
@@ -227,7 +227,7 @@ class _Reader(_Options):
         super().__init__(options, own_option)
         if schema.names != self.columns(values).names:
             raise ValueError("the columns are fixed; give your schema to from_json, for the value")
-        self._values = values
+        self._value_format = values
         self._schema = to_arrow_schema(schema, timezone="UTC")
 
     def _input_partitions(self, splits: list[Split]) -> list[InputPartition]:
@@ -242,27 +242,27 @@ class _Reader(_Options):
         if partition is None or partition.value is None:  # Spark makes one if none was planned.
             return
         with self._connect() as client:
-            below_start = "error" if self._fails_on_loss else "earliest"
+            below_start = "error" if self._fail_on_data_loss else "earliest"
             reading = client.read_splits(partition.value, below_start=below_start)
             try:
                 for batch in reading.iter_arrow(
-                    self._values, keep_invalid=self._keep_invalid, threads=1
+                    self._value_format, keep_invalid=self._keep_invalid, threads=1
                 ):
                     yield batch.cast(self._schema)
             except (OffsetOutOfRange, TopicUnknown) as error:
-                if self._fails_on_loss:
+                if self._fail_on_data_loss:
                     error.add_note(_DATA_LOSS_HINT)
                     raise
                 warnings.warn(f"records are skipped: {error}", RuntimeWarning, stacklevel=1)
 
 
-class _BatchReader(_Reader, DataSourceReader):
+class _BatchReader(_SplitReader, DataSourceReader):
     def partitions(self) -> list[InputPartition]:
         with self._connect() as client:
-            return self._input_partitions(self._splits(client, self._range.start))
+            return self._input_partitions(self._look_up_splits(client, self._selection.start))
 
 
-class _StreamReader(_Reader, DataSourceStreamReader, SupportsTriggerAvailableNow):
+class _StreamReader(_SplitReader, DataSourceStreamReader, SupportsTriggerAvailableNow):
     _available: list[Split] | None = None
     """The offsets that existed when a query with the trigger `availableNow` started."""
 
@@ -282,23 +282,25 @@ class _StreamReader(_Reader, DataSourceStreamReader, SupportsTriggerAvailableNow
         )
 
     def prepareForTriggerAvailableNow(self) -> None:
-        self._available = self._splits(self._client, "earliest")
+        self._available = self._look_up_splits(self._client, "earliest")
 
     def latestOffset(self, start: Offset, limit: ReadLimit) -> Offset:
         position = _splits_from_offset(start)
         logs = self._available
         if not start:
-            logs = self._splits(self._client, self._range.start)
+            logs = self._look_up_splits(self._client, self._selection.start)
             if self._available is not None:
                 self._available = logs
         elif logs is None:
-            logs = self._splits(self._client, "earliest")
+            logs = self._look_up_splits(self._client, "earliest")
         if lost := "; ".join(micro_batches.describe_data_loss(position, logs)[:LOSSES_SHOWN_MAX]):
-            if self._fails_on_loss:
+            if self._fail_on_data_loss:
                 raise local_error(Reason.OFFSET_OUT_OF_RANGE, f"{lost}; {_DATA_LOSS_HINT}")
             warnings.warn(f"records are skipped: {lost}", RuntimeWarning, stacklevel=1)
         most = limit.max_rows if isinstance(limit, ReadMaxRows) else OFFSET_MAX
-        return {"splits": list(map(asdict, micro_batches.next_position(position, logs, most)))}
+        return {
+            "splits": list(map(asdict, micro_batches.plan_next_micro_batch(position, logs, most)))
+        }
 
     def partitions(self, start: Offset, end: Offset) -> list[InputPartition]:
         return self._input_partitions(

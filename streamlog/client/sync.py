@@ -55,7 +55,7 @@ from streamlog.client import blocking_wrappers as wrappers
 from streamlog.client import client as aio_client
 from streamlog.client import reading as aio_reading
 from streamlog.client.arguments import Milliseconds, as_ms, check_functions
-from streamlog.client.blocking_docs import class_docstring, documented_as
+from streamlog.client.blocking_docs import blocking_class_docstring, documented_as
 from streamlog.client.callbacks import call_non_async
 from streamlog.client.consume import consumer as aio_consumer
 from streamlog.client.errors import ClientClosed, ClientError, WrongUse
@@ -149,7 +149,7 @@ class _Blocking:
         An application's own subclass passes no `aio`, and is left alone.
         """
         if aio is not None:
-            cls.__doc__ = class_docstring(cls.__doc__, aio.__doc__)
+            cls.__doc__ = blocking_class_docstring(cls.__doc__, aio.__doc__)
 
     _name_in_errors = ""
     _aio: Any
@@ -184,7 +184,7 @@ class _Blocking:
         """
         if aio_queue.is_called_by_handler(self._queues()):
             for each in self._queues():
-                self._worker.stop_soon(each.stop)
+                self._worker.call_soon_unless_ended(each.stop)
             # Closing waits for the handlers, so this handler cannot wait for it.
             threading.Thread(target=Context().run, args=(self.close,), daemon=False).start()
         else:
@@ -202,7 +202,7 @@ class _Blocking:
                 finally:
                     self._worker.close()
 
-    def _create_counterpart(self, make: Callable[[], ResultT]) -> ResultT:
+    def _create_asyncio_object(self, make: Callable[[], ResultT]) -> ResultT:
         """Create the wrapped asyncio object by calling `make` on the shared event loop.
 
         If that raises, release the loop, so that its thread does not keep running.
@@ -226,7 +226,7 @@ class Admin(_Blocking, wrappers.AdminWrappers, aio=aio_admin.Admin):
     @_with_constructor_of(aio_admin.Admin)
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__()
-        self._aio = self._create_counterpart(partial(aio_admin.Admin, *args, **kwargs))
+        self._aio = self._create_asyncio_object(partial(aio_admin.Admin, *args, **kwargs))
         self._worker.register_finalizer(self, self._aio.close)
 
 
@@ -256,7 +256,7 @@ class Consumer(_Blocking, wrappers.ConsumerWrappers, aio=aio_consumer.Consumer):
         for name in GROUP_CALLBACKS:
             if kwargs.get(name) is not None:
                 kwargs[name] = self._wrap_in_callback_thread(kwargs[name])
-        self._aio = self._create_counterpart(partial(aio_consumer.Consumer, *args, **kwargs))
+        self._aio = self._create_asyncio_object(partial(aio_consumer.Consumer, *args, **kwargs))
         leave = not kwargs.get("instance_id")  # a static member will be back
         self._worker.register_finalizer(self, partial(self._aio.end, leave=leave, finished=False))
         self._worker.run(self._aio.__aenter__())
@@ -337,11 +337,13 @@ class Producer(_Blocking, wrappers.ProducerWrappers, aio=aio_producer.Producer):
     @_with_constructor_of(aio_producer.Producer)
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__()
-        self._aio = self._create_counterpart(partial(aio_producer.Producer, *args, **kwargs))
-        self._handover = handover.CrossThreadSendQueue(
+        self._aio = self._create_asyncio_object(partial(aio_producer.Producer, *args, **kwargs))
+        self._cross_thread_queue = handover.CrossThreadSendQueue(
             self._aio, self._worker.call_soon, as_ms(kwargs.get("max_block_ms"))
         )
-        self._worker.register_finalizer(self, partial(self._handover.close, EXIT_FLUSH_MS))
+        self._worker.register_finalizer(
+            self, partial(self._cross_thread_queue.close, EXIT_FLUSH_MS)
+        )
         self._worker.run(self._aio.start())
 
     @documented_as(aio_producer.Producer.transaction)
@@ -410,7 +412,7 @@ class Producer(_Blocking, wrappers.ProducerWrappers, aio=aio_producer.Producer):
             if headers is not None:
                 headers = copied_headers(headers)
         except Exception as error:
-            self._handover.put_failed(error, on_delivery)
+            self._cross_thread_queue.put_serialization_error(error, on_delivery)
             return
         send = partial(
             self._aio.send_nowait,
@@ -426,7 +428,7 @@ class Producer(_Blocking, wrappers.ProducerWrappers, aio=aio_producer.Producer):
             send = partial(send, record_id=record_id, expires_at_ms=expires_at_ms)
         if self._aio._tracing is not None:  # noqa: SLF001
             send = partial(copy_context().run, send)  # One task sends the records of all callers.
-        self._handover.put(send, on_delivery)
+        self._cross_thread_queue.put(send, on_delivery)
 
     def send_many(self, topic: str, records: Iterable[Any]) -> int:
         """Add many records to the buffer, waiting whenever it is full.
@@ -469,7 +471,7 @@ class Producer(_Blocking, wrappers.ProducerWrappers, aio=aio_producer.Producer):
 
     @documented_as(aio_producer.Producer.flush)
     def flush(self) -> None:
-        self._worker.run(self._handover.flush())
+        self._worker.run(self._cross_thread_queue.flush())
 
     @documented_as(aio_producer.Producer.close)
     def close(self, timeout_ms: Milliseconds | None = None) -> None:
@@ -478,7 +480,7 @@ class Producer(_Blocking, wrappers.ProducerWrappers, aio=aio_producer.Producer):
     def _close(self, timeout_ms: float | None) -> None:
         if not self._worker.is_closed:
             try:
-                self._worker.run(self._handover.close(timeout_ms))
+                self._worker.run(self._cross_thread_queue.close(timeout_ms))
             finally:
                 self._worker.close()
 
@@ -521,7 +523,7 @@ class Transaction(wrappers.TransactionWrappers):
         except WrongUse:
             raise  # It may be entered twice, and then its first block goes on.
         except BaseException:
-            self._release_turn()
+            self._end_and_allow_next()
             raise
         return self
 
@@ -530,17 +532,17 @@ class Transaction(wrappers.TransactionWrappers):
             if error is None or not self._worker.is_closed:
                 self._worker.run(self._aio.__aexit__(kind, error, None))
         finally:
-            self._release_turn()
+            self._end_and_allow_next()
 
-    def _release_turn(self) -> None:
+    def _end_and_allow_next(self) -> None:
         """Let the producer's next transaction start, and abort this one unless its commit has begun.
 
         This is needed even if Ctrl-C stopped `__enter__` or `__exit__` before it reached the event loop.
         """
-        self._worker.stop_soon(self._aio._release_turn)  # noqa: SLF001
+        self._worker.call_soon_unless_ended(self._aio._end_and_allow_next)  # noqa: SLF001
 
     @contextmanager
-    def _tracked_call(self) -> Iterator[None]:
+    def _fail_transaction_on_error(self) -> Iterator[None]:
         """Mark the transaction as failed if the enclosed block raises, so that it cannot commit.
 
         The asyncio transaction cannot see an error in the caller's thread by itself.
@@ -548,17 +550,17 @@ class Transaction(wrappers.TransactionWrappers):
         try:
             yield
         except BaseException as error:
-            self._worker.stop_soon(partial(self._aio._fail, error))  # noqa: SLF001
+            self._worker.call_soon_unless_ended(partial(self._aio._fail, error))  # noqa: SLF001
             raise
 
     @_with_parameters_of(aio_transaction.Transaction.send)
     def send(self, *args: Any, **kwargs: Any) -> None:
-        with self._tracked_call():
+        with self._fail_transaction_on_error():
             self._worker.run(self._aio.send(*args, **kwargs))
 
     @documented_as(aio_transaction.Transaction.send_many)
     def send_many(self, topic: str, records: Iterable[Any]) -> int:
-        with self._tracked_call():
+        with self._fail_transaction_on_error():
             if not isinstance(records, Iterable) or isinstance(records, str | BYTES_LIKE):
                 return self._worker.run(self._aio.send_many(topic, records))
             count = 0
@@ -569,11 +571,9 @@ class Transaction(wrappers.TransactionWrappers):
 
     @documented_as(aio_transaction.Transaction.commit_offsets)
     def commit_offsets(self, consumer: Consumer, offsets: OffsetsToCommit | None = None) -> None:
-        with self._tracked_call():
+        with self._fail_transaction_on_error():
             self._worker.run(
-                self._aio.commit_offsets(
-                    _loop_calls_and_counterpart("consumer", consumer)[1], offsets
-                )
+                self._aio.commit_offsets(_unwrap_blocking_object("consumer", consumer)[1], offsets)
             )
 
 
@@ -605,7 +605,7 @@ class Pipeline:
 
     def stop(self) -> None:
         """End `run` when the current batch is finished. Any thread may call this."""
-        self._worker.stop_soon(self._aio.stop)
+        self._worker.call_soon_unless_ended(self._aio.stop)
 
     def _apply_function(self, results: PipelineResults) -> Exception | None:
         try:
@@ -634,7 +634,7 @@ class Queue(_Blocking, wrappers.QueueWrappers, aio=aio_queue.Queue):
     @_with_constructor_of(aio_queue.Queue)
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__()
-        self._aio = self._create_counterpart(partial(aio_queue.Queue, *args, **kwargs))
+        self._aio = self._create_asyncio_object(partial(aio_queue.Queue, *args, **kwargs))
         self._worker.register_finalizer(self, self._aio.close)
         self.name = self._aio.name
 
@@ -716,7 +716,7 @@ class Queue(_Blocking, wrappers.QueueWrappers, aio=aio_queue.Queue):
 
         Any thread may call this, and so may a signal handler.
         """
-        self._worker.stop_soon(self._aio.stop)
+        self._worker.call_soon_unless_ended(self._aio.stop)
 
     def _queues(self) -> list[aio_queue.Queue]:
         return [self._aio]
@@ -793,7 +793,7 @@ class Table(_Blocking, wrappers.TableWrappers, Mapping[Any, Any], aio=aio_table.
     @_with_constructor_of(aio_table.Table)
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__()
-        self._aio = self._create_counterpart(partial(aio_table.Table, *args, **kwargs))
+        self._aio = self._create_asyncio_object(partial(aio_table.Table, *args, **kwargs))
         self._worker.register_finalizer(self, self._aio.close)
         try:
             self.catch_up()
@@ -935,14 +935,14 @@ class Client(_Blocking, wrappers.ClientWrappers, aio=aio_client.Client):
     @_with_constructor_of(aio_client.Client)
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__()
-        self._aio = self._create_counterpart(partial(aio_client.Client, *args, **kwargs))
+        self._aio = self._create_asyncio_object(partial(aio_client.Client, *args, **kwargs))
         self._children: WeakSet[_Blocking] = WeakSet()
-        self._child_loop_calls: WeakSet[LoopCalls] = WeakSet()
+        self._child_loop_handles: WeakSet[LoopCalls] = WeakSet()
         """The loop handles of all created objects. One that is garbage-collected still closes
         itself.
         """
-        self._close_counterpart = partial(_close_client, self._aio, self._child_loop_calls)
-        self._worker.register_finalizer(self, self._close_counterpart)
+        self._close_asyncio_client = partial(_close_client, self._aio, self._child_loop_handles)
+        self._worker.register_finalizer(self, self._close_asyncio_client)
 
     @documented_as(aio_client.Client.producer)
     def producer(self, **options: Any) -> Producer:
@@ -1029,7 +1029,7 @@ class Client(_Blocking, wrappers.ClientWrappers, aio=aio_client.Client):
         made = kind(**{**self._aio.settings, **options})
         made._client = self  # noqa: SLF001  # its own base class
         self._children.add(made)
-        self._child_loop_calls.add(made._worker)  # noqa: SLF001
+        self._child_loop_handles.add(made._worker)  # noqa: SLF001
         return made
 
     def _queues(self) -> list[aio_queue.Queue]:
@@ -1043,7 +1043,7 @@ class Client(_Blocking, wrappers.ClientWrappers, aio=aio_client.Client):
             try:
                 # Running handlers may still need whatever else the client has made.
                 if queues := self._queues():
-                    self._worker.run(aio_queue.finish_runs(queues))
+                    self._worker.run(aio_queue.stop_queue_workers(queues))
             finally:
                 self._close_children(timeout_ms)
 
@@ -1055,7 +1055,7 @@ class Client(_Blocking, wrappers.ClientWrappers, aio=aio_client.Client):
             except ClientError as error:
                 errors.append(error)
         try:
-            self._worker.run(self._close_counterpart())
+            self._worker.run(self._close_asyncio_client())
         finally:
             self._worker.close()
         if errors:
@@ -1069,7 +1069,7 @@ async def _close_client(aio: aio_client.Client, made: Iterable[LoopCalls]) -> No
     await aio.close()
 
 
-def _loop_calls_and_counterpart(name: str, client: object) -> tuple[LoopCalls, Any]:
+def _unwrap_blocking_object(name: str, client: object) -> tuple[LoopCalls, Any]:
     """Return a blocking object's `LoopCalls` and the asyncio object that it wraps.
 
     Raises TypeError if the argument called `name` is not from `streamlog.client.sync`.
@@ -1147,7 +1147,7 @@ class Worker:
     ) -> None:
         concurrency = checked_thread_count(handler, concurrency)
         check_functions(on_error=on_error if callable(on_error) else None)
-        self._calls, aio = _loop_calls_and_counterpart("consumer", consumer)
+        self._calls, aio = _unwrap_blocking_object("consumer", consumer)
         self._threads: HandlerThreads | None = None
         self._handler = handler
         self._on_error = on_error
@@ -1161,9 +1161,7 @@ class Worker:
             commit_ms=commit_ms,
             max_attempts=max_attempts,
             dead_letter_topic=dead_letter_topic,
-            producer=None
-            if producer is None
-            else _loop_calls_and_counterpart("producer", producer)[1],
+            producer=None if producer is None else _unwrap_blocking_object("producer", producer)[1],
         )
 
     def run(self) -> None:
@@ -1185,7 +1183,7 @@ class Worker:
 
     def stop(self) -> None:
         """End `run` when the running handlers have finished. Any thread may call this."""
-        self._calls.stop_soon(self._aio.stop)
+        self._calls.call_soon_unless_ended(self._aio.stop)
 
     async def _handle(self, record: ConsumerRecord) -> None:
         assert self._threads is not None

@@ -24,7 +24,7 @@ from opentelemetry.trace import Link, Span, SpanKind, StatusCode
 from streamlog.client.errors import ClientError, NotReady
 from streamlog.client.produce.partition_queue import RecordMetadata
 from streamlog.client.produce.record_encoder import BYTES_LIKE, Headers, header_pairs
-from streamlog.client.produce.record_forms import Sendable, parts_of
+from streamlog.client.produce.record_forms import Sendable, unpack_record
 from streamlog.client.queues.message import Message, error_text
 from streamlog.client.records import ConsumerRecord
 from streamlog.model.hosts import split_address
@@ -77,7 +77,7 @@ class Tracing:
         The span does not become the current one, because the call may start background tasks.
         """
         pairs = [] if headers is None else header_pairs(headers)
-        links = _links_to(_extract_context(pairs)) if pairs else []
+        links = _span_links_to(_extract_context(pairs)) if pairs else []
         kind = SpanKind.CLIENT if links else SpanKind.PRODUCER
         span = self._start_span(operation, "send", topic, {}, kind=kind, links=links)
         try:
@@ -92,7 +92,7 @@ class Tracing:
     def create_span(self, topic: str, headers: Headers | None) -> Iterator[Headers]:
         """Enclose the buffering of one record in a span, and yield the headers to send."""
         pairs = _TracedHeaders(() if headers is None else header_pairs(headers))
-        if pairs and _links_to(_extract_context(pairs)):
+        if pairs and _span_links_to(_extract_context(pairs)):
             yield pairs  # Its context has been created already.
             return
         span = self._start_span("create", "create", topic, {}, kind=SpanKind.PRODUCER)
@@ -123,8 +123,8 @@ class Tracing:
         elif group:
             attributes["messaging.consumer.group.name"] = group
         parent = origin = _extract_context(record.headers)
-        links = _links_to(origin)
-        active = _links_to(context.get_current())
+        links = _span_links_to(origin)
+        active = _span_links_to(context.get_current())
         if nested and active:
             # The block sees the baggage of both the caller and the record.
             merged = _extract_context(record.headers, context.get_current())
@@ -150,7 +150,7 @@ class Tracing:
             context.detach(token)
             span.end()
 
-    async def handle_message(
+    async def run_handler_in_span(
         self,
         failure_of: Callable[[Message[Any]], Awaitable[BaseException | None]],
         message: Message[Any],
@@ -189,16 +189,16 @@ class TracedSend:
         self._context_headers = [(name, text.encode()) for name, text in carrier.items()]
         self._span_header_names = set(map(str.lower, carrier)) - {"baggage", "tracestate"}
         """The names of the headers that identify a span."""
-        self.headers = self._with_context(headers)
+        self.headers = self._with_trace_context(headers)
         """The call's own headers, with the context."""
 
-    def _with_context(self, headers: Headers | None) -> Headers:
+    def _with_trace_context(self, headers: Headers | None) -> Headers:
         """Return a record's headers with this span's trace context added.
 
         Nothing is added if they already carry a trace context, or if there would be too many headers.
         """
         pairs = _TracedHeaders(() if headers is None else header_pairs(headers))
-        own = _to_carrier(pairs) if pairs else {}
+        own = _headers_to_text_dict(pairs) if pairs else {}
         has_context = not self._span_header_names.isdisjoint(own)
         if not has_context and len(pairs) + len(self._context_headers) <= HEADERS_WITH_CONTEXT_MAX:
             pairs.extend(each for each in self._context_headers if each[0].lower() not in own)
@@ -206,9 +206,9 @@ class TracedSend:
 
     def record(self, record: Sendable, *, lists: bool, common: Iterable[Any] = ()) -> Sendable:
         """Return a record to send with the `common` headers and this span's trace context added."""
-        value, key, timestamp_ms, headers = parts_of(record, lists=lists)
+        value, key, timestamp_ms, headers = unpack_record(record, lists=lists)
         own = () if headers is None else header_pairs(headers)
-        return key, value, timestamp_ms, self._with_context([*common, *own])
+        return key, value, timestamp_ms, self._with_trace_context([*common, *own])
 
     def records(
         self, records: Iterable[Sendable] | AsyncIterator[Sendable], *, lists: bool
@@ -228,7 +228,7 @@ class TracedSend:
         return place
 
 
-def _to_carrier(headers: Iterable[Any]) -> dict[str, str]:
+def _headers_to_text_dict(headers: Iterable[Any]) -> dict[str, str]:
     """Convert record headers to a dict of text with lower-case names, for OpenTelemetry's propagator.
 
     If a name repeats, the last header wins, because Kafka's clients append new ones.
@@ -259,11 +259,11 @@ def _extract_context(
 ) -> context.Context:
     base = context.Context() if base is None else base
     with suppress(Exception):  # Another producer's header must never stop a consumer.
-        return propagate.extract(_to_carrier(headers), base, _CaseInsensitiveGetter())
+        return propagate.extract(_headers_to_text_dict(headers), base, _CaseInsensitiveGetter())
     return base
 
 
-def _links_to(origin: context.Context) -> list[Link]:
+def _span_links_to(origin: context.Context) -> list[Link]:
     span = trace.get_current_span(origin).get_span_context()
     return [Link(span)] if span.is_valid else []
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import TYPE_CHECKING, cast
 
-from streamlog.client.connections.real_environment import environment_of
+from streamlog.client.connections.real_environment import build_environment
 from streamlog.client.extras import require_extra
 from streamlog.client.security import Security
 from streamlog.client.transport import Environment
@@ -25,7 +25,7 @@ def environment_with_tracing(
 
     With `tracing=None`, the object inherits the tracing of the `Client` that created it.
     """
-    environment = environment_of(client_id, security, environment)
+    environment = build_environment(client_id, security, environment)
     if tracing is None:
         return environment
     if tracing is False:

@@ -63,7 +63,7 @@ class PeerChannels:
         try:
             return await channel.unary(f"/{self._service}/{method}", request, timeout_ms)
         except CallFailed as failed:
-            refusal = refusal_of(failed)
+            refusal = decode_remote_error(failed)
             if refusal is None:
                 raise
             raise refusal from failed
@@ -76,7 +76,7 @@ class PeerChannels:
             await channel.close()
 
 
-def refusal_of(failed: CallFailed) -> StreamlogError | None:
+def decode_remote_error(failed: CallFailed) -> StreamlogError | None:
     """Return the error that the other node raised, or None if the call failed in transit."""
     details = status_details.decode(failed.details)
     if details is None or details.reason not in Reason.__members__:

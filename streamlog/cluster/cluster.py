@@ -22,7 +22,7 @@ from replication.runtime.limits import RuntimeLimits
 from replication.runtime.runtime import StateMachineRuntime
 from streamlog.cluster.applied_metadata import await_metadata, serve_await_metadata
 from streamlog.cluster.calls import SERVICE, PeerChannels
-from streamlog.cluster.committed_members import CommittedMembers, serve_list_members
+from streamlog.cluster.committed_members import CommittedMembersFetcher, serve_list_members
 from streamlog.cluster.discovery import ClusterDiscovery, MembershipClaimQueue
 from streamlog.cluster.drain import ROUND_MS as DRAIN_ROUND_MS
 from streamlog.cluster.drain import ClusterBalancer
@@ -35,7 +35,7 @@ from streamlog.cluster.local_state import LocalStateFile
 from streamlog.cluster.membership_rules import DirectoryIdentity, check_local_state
 from streamlog.cluster.metadata.machine import MetadataMachine
 from streamlog.cluster.metadata.state import BootstrapRecord, Partition
-from streamlog.cluster.metadata_replica import MetadataReplica
+from streamlog.cluster.metadata_replica import MetadataReplicaOpener
 from streamlog.cluster.operations import MetadataOperations
 from streamlog.cluster.problems import NodeProblems
 from streamlog.cluster.registration import NodeRegistrar
@@ -105,7 +105,7 @@ class Cluster:
         self._on_failure = on_failure
         self._damage_reports = damage
         self._worker = worker
-        self._channels = PeerChannels(network)
+        self._peer_channels = PeerChannels(network)
         self._local_state = LocalStateFile(disk)
         self._discovery = ClusterDiscovery(
             config,
@@ -114,7 +114,7 @@ class Cluster:
             view=view,
             host=group_host,
             local=self._local_state,
-            channels=self._channels,
+            channels=self._peer_channels,
             random=random,
             claims=claims or MembershipClaimQueue(),
         )
@@ -130,11 +130,11 @@ class Cluster:
             view=view,
             host=group_host,
             executor=self._executor,
-            channels=self._channels,
+            channels=self._peer_channels,
             clock=clock,
             random=random,
         )
-        self._registration = NodeRegistrar(
+        self._registrar = NodeRegistrar(
             settings,
             identity,
             boot_id,
@@ -143,15 +143,15 @@ class Cluster:
             clock=clock,
             problems=problems,
         )
-        self._metadata_replica = MetadataReplica(
+        self._metadata_replica = MetadataReplicaOpener(
             identity,
             self._local_state,
             group_host,
             self._forwarder,
-            self._registration.build_command,
+            self._registrar.build_command,
             problems,
         )
-        members = CommittedMembers(view, group_host, self._channels)
+        members = CommittedMembersFetcher(view, group_host, self._peer_channels)
         self._replicas = LocalReplicas(
             identity, group_host, self._local_state, members.fetch, lambda: self.is_registered
         )
@@ -160,7 +160,7 @@ class Cluster:
         )
         self.leadership = LeadershipHandover(node_id, view, group_host)
         self._repairer = Repairer(
-            node_id, view, group_host, self._channels, damage, self.leadership.hand_over
+            node_id, view, group_host, self._peer_channels, damage, self.leadership.hand_over
         )
         self.operations = MetadataOperations(
             node_id,
@@ -176,11 +176,11 @@ class Cluster:
         self.delete_topic = self.operations.delete_topic
         self.wait_for_topic = self.operations.wait_for_topic
         self.allocate_producer_id = self.operations.allocate_producer_id
-        self.await_metadata = partial(await_metadata, node_id, view, self._channels)
-        self.caught_up = self._registration.caught_up
-        self.is_created_since_start = self._registration.is_created_since_start
-        self.on_replicas_changed = self._replicas.on_changed
-        self.on_replica_removed = self._replicas.on_removed
+        self.await_metadata = partial(await_metadata, node_id, view, self._peer_channels)
+        self.caught_up = self._registrar.caught_up
+        self.is_partition_new_since_start = self._registrar.is_partition_new_since_start
+        self.on_replicas_changed = self._replicas.add_change_listener
+        self.on_replica_removed = self._replicas.add_removal_listener
         self.runtime: MetadataRuntime | None = None
         """The local replica of the metadata, or None before the node has joined."""
         self._tasks: list[Task[None]] = []
@@ -215,12 +215,12 @@ class Cluster:
     @property
     def is_registered(self) -> bool:
         """Whether this node has applied the metadata record that registers its current process."""
-        return self._registration.is_applied
+        return self._registrar.is_registration_applied
 
     @property
     def is_waiting_for_cluster(self) -> bool:
         """Whether this node has no data, and waits for a cluster to appear or to be formed."""
-        return self._discovery.is_waiting
+        return self._discovery.is_waiting_for_cluster
 
     @property
     def lost_replicas(self) -> Sequence[Partition]:
@@ -236,7 +236,7 @@ class Cluster:
         try:
             return await self._discovery.refuse_duplicate_identity()
         except BaseException:
-            await self._channels.close()
+            await self._peer_channels.close()
             raise
 
     async def start(self) -> None:
@@ -261,11 +261,11 @@ class Cluster:
         if self._on_joined is not None:
             self._on_joined(cluster_id)
         group = await self._metadata_replica.open(bootstrap_record)
-        await self._start_runtime(bootstrap_record, group)
-        self._start_task(self._discovery.watch_claims(self._registration.caught_up))
+        await self._start_metadata_and_tasks(bootstrap_record, group)
+        self._start_task(self._discovery.watch_membership_claims(self._registrar.caught_up))
         if registered is None and not member:
-            registered = await self._registration.register(cluster_id)
-        self._start_task(self._registration.keep_registered(cluster_id, registered))
+            registered = await self._registrar.register(cluster_id)
+        self._start_task(self._registrar.keep_registered(cluster_id, registered))
         if registered is not None:
             await self.operations.wait_until_applied(registered.metadata_offset)
 
@@ -278,11 +278,11 @@ class Cluster:
         await asyncio.gather(*tasks, return_exceptions=True)
         if self.runtime is not None:
             await self.runtime.stop()
-        await self._channels.close()
+        await self._peer_channels.close()
 
     async def _join_cluster(self, bootstrap_record: BootstrapRecord) -> CommandResult:
         """Register this new node with an existing cluster, then save the cluster's bootstrap record."""
-        executed = await self._registration.register(bootstrap_record.cluster_id)
+        executed = await self._registrar.register(bootstrap_record.cluster_id)
         assert executed.node is not None
         await self._local_state.save(
             bootstrap_record=bootstrap_record,
@@ -290,7 +290,7 @@ class Cluster:
         )
         return executed
 
-    async def _start_runtime(
+    async def _start_metadata_and_tasks(
         self, bootstrap_record: BootstrapRecord, group: ReplicatedGroup
     ) -> None:
         settings = self._settings
@@ -313,10 +313,12 @@ class Cluster:
         self.runtime = runtime
         await runtime.start()
         known = self.view.metadata_offset
-        self.view.remember_addresses(await read_addresses_from_log(group.log, self._codec, known))
+        self.view.use_addresses_from_log(
+            await read_addresses_from_log(group.log, self._codec, known)
+        )
         self._executor.attach_runtime(runtime)
         leadership = self.leadership
-        caught_up = self._registration.caught_up
+        caught_up = self._registrar.caught_up
         for work in (
             self._replicas.run(),
             run_periodically(

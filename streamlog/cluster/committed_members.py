@@ -30,7 +30,7 @@ MembersByGroup = Mapping[GroupId, tuple[ReplicaId, ...]]
 _log = logging.getLogger(__name__)
 
 
-class CommittedMembers:
+class CommittedMembersFetcher:
     """Asks the leaders of Raft groups for each group's committed membership, with one call per leader."""
 
     def __init__(self, view: ClusterView, host: GroupHost, channels: PeerChannels) -> None:

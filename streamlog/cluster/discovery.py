@@ -34,7 +34,7 @@ from streamlog.cluster.membership_rules import (
     format_controllers,
 )
 from streamlog.cluster.metadata.state import BootstrapRecord
-from streamlog.cluster.remembered_nodes import remembered_controllers
+from streamlog.cluster.remembered_nodes import controllers_in_local_log
 from streamlog.cluster.v1 import cluster_service_pb2 as pb
 from streamlog.cluster.v1.metadata_mapping import (
     bootstrap_record_from_proto,
@@ -109,8 +109,8 @@ class ClusterDiscovery:
         self._local_state = local
         self._channels = channels
         self._random = random
-        self._claims = claims
-        self.is_waiting = False
+        self._membership_claims = claims
+        self.is_waiting_for_cluster = False
         """Whether this node has no data, and has asked the controllers without finding a cluster."""
 
     async def refuse_duplicate_identity(self) -> int:
@@ -128,9 +128,9 @@ class ClusterDiscovery:
         for _ in range(math.ceil(patience_ms / POLL_PAUSE_MS)):
             every = await self._describe_nodes(addresses)
             answers = [
-                answer for answer in every if rules.is_about_this_node(self._identity, answer)
+                answer for answer in every if rules.may_describe_this_node(self._identity, answer)
             ]
-            refusal = rules.duplicate_identity_refusal(self._identity, self._boot_id, answers)
+            refusal = rules.duplicate_identity_error(self._identity, self._boot_id, answers)
             if refusal is None:
                 return max((answer.heard_lsn for answer in answers), default=0)
             await asyncio.sleep(POLL_PAUSE_MS / 1_000)
@@ -145,10 +145,10 @@ class ClusterDiscovery:
         """
         known = self._local_state.state.bootstrap_record
         if known is not None:
-            remembered = remembered_controllers(self._group_host)
+            remembered = controllers_in_local_log(self._group_host)
             self._warn_of_stale_controllers(remembered)
             answers = await self._describe_controllers()
-            rules.check_listed_controllers(self._config, known, remembered, answers)
+            rules.check_controllers_in_own_cluster(self._config, known, remembered, answers)
             return known
         rules.check_blank_node_config(self._config)
         rounds = 0
@@ -160,14 +160,14 @@ class ClusterDiscovery:
             if record is None and rules.may_bootstrap(self._config, answers):
                 record = await self._bootstrap(answers)
             if record is not None:
-                own = rules.own_initial_voter(record, self._identity)
+                own = rules.find_own_bootstrap_replica(record, self._identity)
                 if own is not None:
                     await self._local_state.save(
                         bootstrap_record=record, metadata_replica_id=own.replica_id
                     )
-                self.is_waiting = False
+                self.is_waiting_for_cluster = False
                 return record
-            self.is_waiting = True
+            self.is_waiting_for_cluster = True
             rounds += 1
             if rounds % LOG_EVERY_ROUNDS == 0:
                 self._log_wait_reason(answers)
@@ -180,18 +180,18 @@ class ClusterDiscovery:
         and INVALID_CONFIG if two controllers share a host.
         """
         rules.check_controller_hosts(self._config, answers)
-        if self._config.bootstraps_alone:
+        if self._config.forms_cluster_alone:
             try:
                 async with asyncio.timeout(CLAIM_WAIT_MS / 1_000):
-                    claim = await self._claims.next_claim()
+                    claim = await self._membership_claims.next_claim()
             except TimeoutError:
                 pass
             else:
-                raise rules.claim_refusal(claim, self._identity.node_id, 0)
+                raise rules.membership_claim_error(claim, self._identity.node_id, 0)
         cluster_id = self._random.getrandbits(128) or 1
         return rules.new_bootstrap_record(cluster_id, self._config, self._identity, answers)
 
-    async def watch_claims(self, caught_up: asyncio.Event) -> None:
+    async def watch_membership_claims(self, caught_up: asyncio.Event) -> None:
         """Log an error whenever another cluster treats this node as its own member.
 
         Raises CLUSTER_MISMATCH if this node knows no other node of its own cluster, because requests
@@ -199,11 +199,11 @@ class ClusterDiscovery:
         is set once this node's metadata is up to date after startup.
         """
         while True:
-            claim = await self._claims.next_claim()
+            claim = await self._membership_claims.next_claim()
             cluster_id = self._view.cluster_id
             if claim.cluster_id == cluster_id:
                 continue  # received while the directory was blank
-            refusal = rules.claim_refusal(claim, self._identity.node_id, cluster_id)
+            refusal = rules.membership_claim_error(claim, self._identity.node_id, cluster_id)
             _log.error(
                 "claimed_by_another_cluster",
                 extra={
@@ -338,7 +338,7 @@ class ClusterDiscovery:
     def _log_wait_reason(self, answers: Sequence[DescribeNodeAnswer]) -> None:
         """Log why this new node has found no cluster yet, such as controllers that do not respond."""
         ours = format_controllers(self._config)
-        for answer in rules.with_other_controller_list(self._config, answers):
+        for answer in rules.answers_with_other_controllers(self._config, answers):
             _log.warning(
                 "controllers_differ",
                 extra={"peer": answer.node_id, "theirs": answer.controllers, "ours": ours},

@@ -60,7 +60,7 @@ class ClusterBalancer:
         self._group_host = host
         self._executor = executor
         self._round_count = 0
-        self._balanced_topics: Mapping[int, Topic] | None = None
+        self._topics_when_last_balanced: Mapping[int, Topic] | None = None
         """The `topics` mapping in which the last check found no preferred leader to change."""
 
     async def run_round(self) -> None:
@@ -103,10 +103,10 @@ class ClusterBalancer:
     def _plan_leader_moves(self, state: MetadataState) -> list[PlannedMove]:
         """Plan changes of preferred leaders, unless a node is draining or in maintenance."""
         in_service = all(node.condition is NodeCondition.ACTIVE for node in state.nodes.values())
-        if not in_service or self._balanced_topics is state.topics:
+        if not in_service or self._topics_when_last_balanced is state.topics:
             return []
         moves = MovePlanner(state).plan_leader_balance(BALANCE_MOVES_MAX)
-        self._balanced_topics = None if moves else state.topics
+        self._topics_when_last_balanced = None if moves else state.topics
         return moves
 
     @staticmethod

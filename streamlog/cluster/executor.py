@@ -30,9 +30,9 @@ from streamlog.cluster.membership_rules import (
     check_caller_cluster,
     check_no_other_process,
 )
-from streamlog.cluster.metadata.checks import refuse_tiering_without_store
+from streamlog.cluster.metadata.checks import refuse_tiering_without_object_store
 from streamlog.cluster.metadata.machine import ProducerIdBlock
-from streamlog.cluster.metadata.nodes import ClusterVersion
+from streamlog.cluster.metadata.nodes import RaiseClusterVersionResult
 from streamlog.cluster.metadata.records import (
     AccessChanged,
     AddPartitions,
@@ -123,7 +123,7 @@ class CommandExecutor:
         if runtime is None or bootstrap_record is None or not self.is_leader:
             raise self._not_leader_error()
         if isinstance(command, CreateTopic | AlterTopic) and not self._has_object_store:
-            refuse_tiering_without_store(command.overrides, self._identity.node_id)
+            refuse_tiering_without_object_store(command.overrides, self._identity.node_id)
         match command:
             case RegisterNode():
                 known = self._view.node(command.node_id)
@@ -139,7 +139,7 @@ class CommandExecutor:
                     dead_nodes=self._dead_nodes(),
                     voters=_node_ids_of(members.voters),
                     old_voters=_node_ids_of(members.old_voters),
-                    lost_voters=self._lost_voters(members),
+                    lost_voters=self._controllers_with_lost_replica(members),
                 )
             case RemoveNode():
                 members = runtime.group.membership
@@ -160,7 +160,7 @@ class CommandExecutor:
                 return replace(result, node=response)
             case ProducerIdBlock():
                 return replace(result, first_producer_id=response.first)
-            case ClusterVersion():
+            case RaiseClusterVersionResult():
                 return replace(result, cluster_version=response.version)
             case AccessChanged():
                 return replace(result, access_changed=response)
@@ -172,7 +172,7 @@ class CommandExecutor:
         state = self._view.state
         return () if state is None else state.dead_nodes(self._group_host.live_nodes())
 
-    def _lost_voters(self, members: Membership) -> tuple[NodeId, ...]:
+    def _controllers_with_lost_replica(self, members: Membership) -> tuple[NodeId, ...]:
         """Return the controllers whose voting metadata replica was lost, and awaits its replacement."""
         return _node_ids_of(
             replica

@@ -23,7 +23,7 @@ from replication.types import METADATA_GROUP, split_128_bits
 from streamlog.cluster.calls import PeerChannels
 from streamlog.cluster.executor import CommandExecutor, CommandResult, decode_command_result
 from streamlog.cluster.metadata.records import Command
-from streamlog.cluster.remembered_nodes import remembered_controllers
+from streamlog.cluster.remembered_nodes import controllers_in_local_log
 from streamlog.cluster.v1 import cluster_service_pb2 as pb
 from streamlog.cluster.v1.metadata_mapping import command_to_proto
 from streamlog.cluster.view import ClusterView
@@ -66,7 +66,7 @@ class CommandForwarder:
         self._controller_addresses = [
             address for node_id, address in config.controllers if node_id != config.node_id
         ]
-        self._rotation_index = 0
+        self._address_rotation_index = 0
         self._leader_hint: str | None = None
 
     async def execute(self, command: Command, timeout_ms: float) -> CommandResult:
@@ -103,7 +103,7 @@ class CommandForwarder:
     async def _execute_once(self, command: Command, timeout_ms: float) -> CommandResult:
         if self._executor.is_leader:
             return await self._executor.execute(command, timeout_ms)
-        address = self._choose_address()
+        address = self._guess_leader_address()
         if address is None:
             raise StreamlogError(Reason.LEADER_NOT_AVAILABLE, "no metadata leader is known")
         high, low = split_128_bits(self._view.cluster_id)
@@ -133,9 +133,9 @@ class CommandForwarder:
         cluster, so the command is retried.
         """
         mismatch = error.reason is Reason.CLUSTER_MISMATCH
-        return mismatch and len(remembered_controllers(self._group_host)) > 1
+        return mismatch and len(controllers_in_local_log(self._group_host)) > 1
 
-    def _choose_address(self) -> str | None:
+    def _guess_leader_address(self) -> str | None:
         """Return the address at which to try the metadata leader next, or None.
 
         The leader that the last NOT_LEADER error named comes first. Otherwise, attempts alternate between
@@ -146,14 +146,14 @@ class CommandForwarder:
             self._leader_hint = None
             return hint
         known = self._group_host.leader_of(METADATA_GROUP)
-        if known is not None and self._rotation_index % 2 == 0:
+        if known is not None and self._address_rotation_index % 2 == 0:
             address = self._view.address_of(known.node_id)
             if address is not None:
-                self._rotation_index += 1
+                self._address_rotation_index += 1
                 return address
         if not self._controller_addresses:
             return None
-        self._rotation_index += 1
+        self._address_rotation_index += 1
         return self._controller_addresses[
-            self._rotation_index // 2 % len(self._controller_addresses)
+            self._address_rotation_index // 2 % len(self._controller_addresses)
         ]

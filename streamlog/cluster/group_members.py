@@ -95,7 +95,7 @@ class PartitionMover:
         self._view = view
         self._group_host = host
         self._forwarder = forwarding
-        self._recent_ends: dict[GroupId, RecentLogEnds] = {}
+        self._recent_log_ends: dict[GroupId, RecentLogEnds] = {}
         """The recent log ends of the moving groups that this node led in the last round."""
 
     async def run(self) -> None:
@@ -118,15 +118,15 @@ class PartitionMover:
             and group.is_established_leader
             for partition in (state.moving[group_id],)
         ]
-        self._recent_ends = {
-            partition.group_id: self._recent_ends.get(partition.group_id) or RecentLogEnds()
+        self._recent_log_ends = {
+            partition.group_id: self._recent_log_ends.get(partition.group_id) or RecentLogEnds()
             for partition, _ in led
         }
         copying = 0
         steps = []
         for partition, group in led:
             may_begin = False
-            if _needs_copy(partition, group) and _are_replicas_alive(partition, live):
+            if _needs_log_copy(partition, group) and _are_replicas_alive(partition, live):
                 copying += 1
                 may_begin = copying <= CONCURRENT_COPIES_MAX
             steps.append(partial(self._advance_move, partition, group, live, may_begin=may_begin))
@@ -148,7 +148,7 @@ class PartitionMover:
         """
         target = partition.membership()
         try:
-            ends = self._recent_ends[partition.group_id]
+            ends = self._recent_log_ends[partition.group_id]
             if not await take_membership_step(group, target, live, ends, may_begin=may_begin):
                 return None
         except ReplicationError as error:
@@ -166,7 +166,7 @@ class PartitionMover:
             _log.info("moves_settled", extra={"groups": len(groups)})
 
 
-def _needs_copy(partition: Partition, group: ReplicatedGroup) -> bool:
+def _needs_log_copy(partition: Partition, group: ReplicatedGroup) -> bool:
     """Return whether an assigned replica of the partition is not a voter yet, so must copy the log."""
     return any(not group.membership.is_voter(each.replica_id) for each in partition.replicas)
 

@@ -45,7 +45,7 @@ class LeadershipHandover:
         self._node_id = node_id
         self._view = view
         self._group_host = host
-        self._ready_last_round: dict[GroupId, None] = {}
+        self._groups_ready_last_round: dict[GroupId, None] = {}
         """Groups whose preferred leader was ready in the last round."""
 
     async def elect_preferred_leaders(self) -> int:
@@ -56,11 +56,11 @@ class LeadershipHandover:
         """
         ready = {
             group_id: (group, target)
-            for group_id, group in self._led_groups().items()
-            if (target := self._ready_preferred_leader(group)) is not None
+            for group_id, group in self._locally_led_groups().items()
+            if (target := self._preferred_leader_if_ready(group)) is not None
         }
-        due = [ready[group_id] for group_id in ready if group_id in self._ready_last_round]
-        self._ready_last_round = dict.fromkeys(ready)
+        due = [ready[group_id] for group_id in ready if group_id in self._groups_ready_last_round]
+        self._groups_ready_last_round = dict.fromkeys(ready)
         moved = await gather_bounded(
             [partial(transfer_leadership, group, [target]) for group, target in due],
             ROUTINE_TRANSFERS_MAX,
@@ -74,7 +74,7 @@ class LeadershipHandover:
 
         Return whether the partition was handed over.
         """
-        target = self._ready_preferred_leader(group) if group.is_established_leader else None
+        target = self._preferred_leader_if_ready(group) if group.is_established_leader else None
         return target is not None and await transfer_leadership(group, [target])
 
     async def hand_over_if_out_of_service(self) -> None:
@@ -82,7 +82,7 @@ class LeadershipHandover:
         if self._is_in_service(self._node_id):
             return
         moved = await gather_bounded(
-            [partial(self.hand_over, group_id) for group_id in sorted(self._led_groups())],
+            [partial(self.hand_over, group_id) for group_id in sorted(self._locally_led_groups())],
             ROUTINE_TRANSFERS_MAX,
         )
         if any(moved):
@@ -98,7 +98,7 @@ class LeadershipHandover:
         The metadata's group goes last, because clients ask for the new leaders while the others move.
         """
         groups = sorted(
-            self._led_groups(), key=lambda group_id: (group_id == METADATA_GROUP, group_id)
+            self._locally_led_groups(), key=lambda group_id: (group_id == METADATA_GROUP, group_id)
         )
         if not groups or not timeout_ms:
             return len(groups)
@@ -110,7 +110,7 @@ class LeadershipHandover:
                 )
         except TimeoutError:
             pass  # The remaining groups elect new leaders after the stop.
-        led = self._led_groups()  # It may have won other groups meanwhile.
+        led = self._locally_led_groups()  # It may have won other groups meanwhile.
         moved = sum(group_id not in led for group_id in groups)
         _log.info("leadership_handed_over", extra={"moved": moved, "left": len(led)})
         return len(led)
@@ -122,14 +122,14 @@ class LeadershipHandover:
             return False
         return await transfer_leadership(group, self._eligible_successors(group))
 
-    def _led_groups(self) -> dict[GroupId, ReplicatedGroup]:
+    def _locally_led_groups(self) -> dict[GroupId, ReplicatedGroup]:
         return {
             group_id: group
             for group_id, group in self._group_host.groups.items()
             if group.is_established_leader
         }
 
-    def _ready_preferred_leader(self, group: ReplicatedGroup) -> NodeId | None:
+    def _preferred_leader_if_ready(self, group: ReplicatedGroup) -> NodeId | None:
         """Return the partition's preferred leader if that is another node that can take over now.
 
         Otherwise return None. The node must be alive, in service and nearly caught up.

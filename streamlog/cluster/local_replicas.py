@@ -92,19 +92,19 @@ class LocalReplicas:
         self._identity = identity
         self._group_host = host
         self._local_state = local
-        self._members_of = members_of
-        self._is_registered = is_registered
+        self._fetch_committed_members = members_of
+        self._is_node_registered = is_registered
         self._state: MetadataState | None = None
-        self._applied_end = Position(0)
+        self._applied_metadata_offset = Position(0)
         self._changed_topic_ids: dict[int, None] = {}
         self._must_check_all_topics = True
-        self._wake = asyncio.Event()
+        self._reconcile_needed = asyncio.Event()
         self._groups_by_topic: dict[int, dict[GroupId, None]] = {}
         self._lost_partitions: dict[GroupId, Partition] = {}
         self._reported_unknown_groups: dict[GroupId, None] = {}
         self._deferred_creations: dict[GroupId, ReplicaId] = {}
         """The replicas that are placed on this node but must not be created yet, by Raft group."""
-        self._forgotten_replicas: dict[GroupId, ReplicaId] = {}
+        self._replicas_lost_from_journal: dict[GroupId, ReplicaId] = {}
         """The replicas whose creation a damaged journal forgot, by Raft group.
 
         They once existed on this node, but the store has their predecessors instead.
@@ -123,7 +123,7 @@ class LocalReplicas:
             for group_id, partition in self._lost_partitions.items()
             if (hosted := self._group_host.groups.get(group_id)) is None
             or hosted.log.lost
-            or group_id in self._forgotten_replicas
+            or group_id in self._replicas_lost_from_journal
         )
 
     @property
@@ -135,7 +135,7 @@ class LocalReplicas:
             hosted = self._group_host.groups.get(partition.group_id)
             if wanted is None:
                 continue
-            gone = self._forgotten_replicas.get(partition.group_id)
+            gone = self._replicas_lost_from_journal.get(partition.group_id)
             if hosted is None or wanted.replica_id in {_local_replica_id(hosted), gone}:
                 found.append((partition, wanted.replica_id))
         return found
@@ -150,14 +150,14 @@ class LocalReplicas:
                 _log.info("renewal_postponed", extra={"reason": str(error)})
                 return
 
-    def on_changed(self, listener: Callable[[], None]) -> None:
+    def add_change_listener(self, listener: Callable[[], None]) -> None:
         """Call `listener` whenever replicas were created or removed on this node, or topics changed.
 
         If the metadata log was damaged, a replica can be here before its topic is known.
         """
         self._change_listeners.append(listener)
 
-    def on_removed(self, listener: Callable[[GroupId], None]) -> None:
+    def add_removal_listener(self, listener: Callable[[GroupId], None]) -> None:
         """Register `listener` to get the Raft group id after each attempt to remove a local replica."""
         self._removal_listeners.append(listener)
 
@@ -165,7 +165,7 @@ class LocalReplicas:
         self, records: Sequence[tuple[Position, Record]], state: MetadataState, end: Position
     ) -> None:
         self._state = state
-        self._applied_end = end
+        self._applied_metadata_offset = end
         for _, record in records:
             match record:
                 case TopicCreated() | PartitionsAdded() | TopicDeleted():
@@ -179,13 +179,13 @@ class LocalReplicas:
                         (topic_id, None) for topic_id, _ in record.partitions
                     )
         if self._changed_topic_ids or self._must_check_all_topics:
-            self._wake.set()
+            self._reconcile_needed.set()
 
     def on_state_replaced(self, state: MetadataState, end: Position) -> None:
         self._state = state
-        self._applied_end = end
+        self._applied_metadata_offset = end
         self._must_check_all_topics = True
-        self._wake.set()
+        self._reconcile_needed.set()
 
     async def run(self) -> None:
         """Create and remove replicas as the metadata changes, until cancelled."""
@@ -193,16 +193,16 @@ class LocalReplicas:
             if group.creation.kind == PARTITION_GROUP_KIND:
                 self._groups_by_topic.setdefault(group.creation.topic_id, {})[group_id] = None
         while True:
-            await self._wake.wait()
-            self._wake.clear()
+            await self._reconcile_needed.wait()
+            self._reconcile_needed.clear()
             local = self._local_state.state
-            if self._state is None or self._applied_end < local.created_through:
+            if self._state is None or self._applied_metadata_offset < local.created_through:
                 continue
-            if local.creations_forgotten and not self._is_registered():
+            if local.creations_forgotten and not self._is_node_registered():
                 continue
-            if not await self._reconcile(self._state, self._applied_end):
+            if not await self._reconcile(self._state, self._applied_metadata_offset):
                 await asyncio.sleep(RETRY_PAUSE_MS / 1_000)
-                self._wake.set()
+                self._reconcile_needed.set()
 
     async def _reconcile(self, state: MetadataState, end: Position) -> bool:
         """Create and remove local replicas of the changed topics, to match the metadata `state`.
@@ -216,10 +216,10 @@ class LocalReplicas:
         if everything:
             touched = dict.fromkeys((*state.topics, *self._groups_by_topic))
             self._deferred_creations.clear()
-            self._forgotten_replicas.clear()
-        creations, removals, replacements = self._plan_changes(state, touched)
+            self._replicas_lost_from_journal.clear()
+        creations, removals, replacements = self._plan_replica_changes(state, touched)
         for group_id, lost in list(self._lost_partitions.items()):
-            if not self._is_still_lost(state, lost):
+            if not self._is_replica_still_lost(state, lost):
                 del self._lost_partitions[group_id]
         waiting = await self._schedule_replacements(replacements, creations, removals)
         if not creations and not removals:
@@ -230,7 +230,7 @@ class LocalReplicas:
         # Remove first, because a new replica may replace an older one on this node.
         if removals:
             await self._save_progress(end, creations)
-        failures = await self._run_actions(
+        failures = await self._run_replica_changes(
             [partial(self._remove_replica, *each) for each in removals]
         )
         for listener in self._removal_listeners:
@@ -241,12 +241,14 @@ class LocalReplicas:
         followed = [each for each in creations if not self._is_initial_leader(each)]
         led = [each for each in creations if self._is_initial_leader(each)]
         round_ms = HEAD_START_PER_REPLICA_MS * len(creations)
-        failures += await self._run_actions(
+        failures += await self._run_replica_changes(
             [partial(self._create_replica, p, round_ms) for p in followed]
         )
         if any(len(each.replicas) > 1 for each in led if each.version == 0):
             await asyncio.sleep(LEADER_CREATION_PAUSE_MS / 1_000)
-        failures += await self._run_actions([partial(self._create_replica, each) for each in led])
+        failures += await self._run_replica_changes(
+            [partial(self._create_replica, each) for each in led]
+        )
         self._notify_changed()
         if failures:
             _log.error(
@@ -276,7 +278,7 @@ class LocalReplicas:
         """
         if not replacements:
             return False
-        members = await self._members_of([each.group_id for each in replacements])
+        members = await self._fetch_committed_members([each.group_id for each in replacements])
         waiting = False
         for partition in replacements:
             replica = self._desired_local_replica(partition)
@@ -312,7 +314,7 @@ class LocalReplicas:
         for listener in self._change_listeners:
             listener()
 
-    def _plan_changes(
+    def _plan_replica_changes(
         self, state: MetadataState, touched: dict[int, None]
     ) -> tuple[list[Partition], list[tuple[int, GroupId]], list[Partition]]:
         """Return which local replicas of the `touched` topics to create, remove, or replace as lost."""
@@ -330,25 +332,25 @@ class LocalReplicas:
                 newest = self._newest_local_replica(partition)
                 own = self._desired_local_replica(partition)
                 self._deferred_creations.pop(group_id, None)
-                self._forgotten_replicas.pop(group_id, None)
+                self._replicas_lost_from_journal.pop(group_id, None)
                 was_here = newest is not None and (
                     local.creations_forgotten
                     or (
-                        partition.placed_offset(newest) < local.created_through
+                        partition.metadata_offset_of_placement(newest) < local.created_through
                         and not_yet_here.get(group_id) != newest.replica_id
                     )
                 )
-                if hosted is not None and self._is_needed(partition, hosted):
+                if hosted is not None and self._is_replica_needed(partition, hosted):
                     wanted[group_id] = None
                     replaced = newest is not None and newest.replica_id != _local_replica_id(hosted)
                     if newest is not None and replaced and was_here:
-                        self._forgotten_replicas[group_id] = newest.replica_id
+                        self._replicas_lost_from_journal[group_id] = newest.replica_id
                     elif newest is not None and replaced:
                         self._deferred_creations[group_id] = newest.replica_id
                     if own is not None and (
-                        hosted.log.lost or group_id in self._forgotten_replicas
+                        hosted.log.lost or group_id in self._replicas_lost_from_journal
                     ):
-                        self._report_lost(partition)
+                        self._report_lost_replica(partition)
                         if own.replica_id == self._deferred_creations.get(group_id):
                             replacements.append(partition)
                     continue
@@ -357,7 +359,7 @@ class LocalReplicas:
                 is_leaving = newest in partition.leaving
                 if was_here or partition.initial_membership(newest) is None:
                     if not is_leaving:
-                        self._report_lost(partition)
+                        self._report_lost_replica(partition)
                 elif is_leaving and not partition.is_initial_member(newest):
                     self._deferred_creations[group_id] = (
                         newest.replica_id
@@ -369,13 +371,13 @@ class LocalReplicas:
                     continue
                 if topic is None:
                     self._deferred_creations.pop(group_id, None)
-                if self._is_obsolete(state, topic, group_id):
+                if self._is_replica_obsolete(state, topic, group_id):
                     removals.append((topic_id, group_id))
                 else:
                     self._report_unknown_group(group_id)
         return creations, removals, replacements
 
-    async def _run_actions(
+    async def _run_replica_changes(
         self, actions: Sequence[Callable[[], Awaitable[None]]]
     ) -> list[Exception]:
         """Run replica creations or removals with bounded concurrency, and return their errors."""
@@ -410,7 +412,9 @@ class LocalReplicas:
         ]
         return max(here, key=lambda each: each.replica_id, default=None)
 
-    def _is_obsolete(self, state: MetadataState, topic: Topic | None, group_id: GroupId) -> bool:
+    def _is_replica_obsolete(
+        self, state: MetadataState, topic: Topic | None, group_id: GroupId
+    ) -> bool:
         """Return whether the metadata proves that the local replica was deleted, moved away or replaced.
 
         Absence from the metadata is not enough, because a replica can exist before the record that
@@ -426,14 +430,14 @@ class LocalReplicas:
             partition.group_id == group_id and _local_replica_id(hosted) < partition.next_replica_id
         )
 
-    def _is_still_lost(self, state: MetadataState, lost: Partition) -> bool:
+    def _is_replica_still_lost(self, state: MetadataState, lost: Partition) -> bool:
         """Return whether a partition that was reported as lost still lacks a usable replica on this node.
 
         Return False once the lost replica is gone from both the disk and the partition's assignment.
         """
         if lost.group_id in self._group_host.groups:
             return (
-                lost.group_id in self._forgotten_replicas
+                lost.group_id in self._replicas_lost_from_journal
                 or self._group_host.groups[lost.group_id].log.lost
             )
         topic = state.topics.get(lost.topic_id)
@@ -444,7 +448,7 @@ class LocalReplicas:
         ) == self._desired_local_replica(lost)
 
     @staticmethod
-    def _is_needed(partition: Partition, hosted: ReplicatedGroup) -> bool:
+    def _is_replica_needed(partition: Partition, hosted: ReplicatedGroup) -> bool:
         """Return whether the metadata still lists the local replica, as assigned or as moving away."""
         own = _local_replica_id(hosted)
         return any(each.replica_id == own for each in (*partition.replicas, *partition.leaving))
@@ -488,7 +492,7 @@ class LocalReplicas:
         if not groups:
             del self._groups_by_topic[topic_id]
 
-    def _report_lost(self, partition: Partition) -> None:
+    def _report_lost_replica(self, partition: Partition) -> None:
         """Record that the partition's local replica is lost, and log that the first time."""
         known = partition.group_id in self._lost_partitions
         self._lost_partitions[partition.group_id] = partition

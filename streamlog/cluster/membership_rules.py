@@ -8,25 +8,25 @@ controllers in its configuration determine which. `discovery` asks them and wait
 | when | condition | result | rule |
 |---|---|---|---|
 | a member starts | `cluster.state` is missing, or belongs to another cluster | StorageFailed | `check_local_state` |
-| | for several seconds, other nodes see a live process with its identity | IDENTITY_IN_USE | `duplicate_identity_refusal` |
-| | more listed controllers belong to another cluster than to its own, and they are more than half as many as the controllers in its metadata log | CLUSTER_MISMATCH | `check_listed_controllers` |
+| | for several seconds, other nodes see a live process with its identity | IDENTITY_IN_USE | `duplicate_identity_error` |
+| | more listed controllers belong to another cluster than to its own, and they are more than half as many as the controllers in its metadata log | CLUSTER_MISMATCH | `check_controllers_in_own_cluster` |
 | a blank node starts | it is the only controller, without `new.cluster` | INVALID_CONFIG | `check_blank_node_config` |
 | | the list of controllers has its id at another address | INVALID_CONFIG | `check_blank_node_config` |
 | | controllers answer with different bootstrap records | CLUSTER_MISMATCH | `agreed_bootstrap_record` |
-| | a controller's bootstrap record names this node and this directory | it adopts the record | `own_initial_voter` |
-| | the record names this node with another directory, so this disk is not the one that voted | NODE_ID_TAKEN | `own_initial_voter` |
-| | the record does not name this node | it registers, and follows as a learner | `own_initial_voter` |
+| | a controller's bootstrap record names this node and this directory | it adopts the record | `find_own_bootstrap_replica` |
+| | the record names this node with another directory, so this disk is not the one that voted | NODE_ID_TAKEN | `find_own_bootstrap_replica` |
+| | the record does not name this node | it registers, and follows as a learner | `find_own_bootstrap_replica` |
 | | all controllers are blank and have the same list, and it is the first of them and has `new.cluster` | it bootstraps the cluster | `may_bootstrap` |
 | | the same, but two controllers have the same host name | INVALID_CONFIG | `check_controller_hosts` |
-| | the same, but it is the only controller and another cluster claims it as a member | NODE_ID_TAKEN | `claim_refusal` |
+| | the same, but it is the only controller and another cluster claims it as a member | NODE_ID_TAKEN | `membership_claim_error` |
 | | anything else | it waits | |
 | a node registers | the metadata leader belongs to another cluster than the node, or than the controllers that answered it | CLUSTER_MISMATCH | `check_caller_cluster` |
 | | the leader sees another process with its identity | IDENTITY_IN_USE | `check_no_other_process` |
 | | its id was removed, or belongs to another directory | NODE_ID_TAKEN | `metadata/nodes.py` |
-| a member runs | a later start of its directory, or of a copy, has registered | IDENTITY_IN_USE | `superseded_start_refusal` |
+| a member runs | a later start of its directory, or of a copy, has registered | IDENTITY_IN_USE | `superseded_process_error` |
 | | it is the only node of its cluster, and a listed controller belongs to another | CLUSTER_MISMATCH | `check_may_keep_running` |
 | | it holds no partition, and a node of its cluster answers that it was removed | NODE_ID_TAKEN | `check_may_keep_running` |
-| | another cluster claims it as a member, and it knows no other node | CLUSTER_MISMATCH | `claim_refusal` |
+| | another cluster claims it as a member, and it knows no other node | CLUSTER_MISMATCH | `membership_claim_error` |
 | | another cluster claims it, and it knows other nodes | only logged, because a stale address elsewhere must not stop a working cluster | |
 
 A membership claim (`replication.group.MembershipClaim`) arises when a node of another cluster calls
@@ -128,7 +128,7 @@ def check_local_state(identity: DirectoryIdentity, recorded: BootstrapRecord | N
     )
 
 
-def is_about_this_node(identity: DirectoryIdentity, answer: DescribeNodeAnswer) -> bool:
+def may_describe_this_node(identity: DirectoryIdentity, answer: DescribeNodeAnswer) -> bool:
     """Return whether a DescribeNode response may describe this node.
 
     It does not if the responder is in another cluster, where the same node id means another node.
@@ -136,7 +136,7 @@ def is_about_this_node(identity: DirectoryIdentity, answer: DescribeNodeAnswer) 
     return 0 in {identity.cluster_id, answer.cluster_id} or identity.cluster_id == answer.cluster_id
 
 
-def duplicate_identity_refusal(
+def duplicate_identity_error(
     identity: DirectoryIdentity, boot_id: int, answers: Sequence[DescribeNodeAnswer]
 ) -> StreamlogError | None:
     """Return an IDENTITY_IN_USE error if the responses show another process running as this node.
@@ -162,7 +162,7 @@ def duplicate_identity_refusal(
     )
 
 
-def check_listed_controllers(
+def check_controllers_in_own_cluster(
     config: NodeConfig,
     own: BootstrapRecord,
     remembered: Sequence[NodeId],
@@ -233,7 +233,9 @@ def agreed_bootstrap_record(answers: Sequence[DescribeNodeAnswer]) -> BootstrapR
     return None if first is None else first[1]
 
 
-def own_initial_voter(record: BootstrapRecord, identity: DirectoryIdentity) -> Replica | None:
+def find_own_bootstrap_replica(
+    record: BootstrapRecord, identity: DirectoryIdentity
+) -> Replica | None:
     """Return this node's metadata replica in the bootstrap record, or None if the node joins later.
 
     Raises NODE_ID_TAKEN if the record has this node's id with another data directory.
@@ -251,7 +253,7 @@ def own_initial_voter(record: BootstrapRecord, identity: DirectoryIdentity) -> R
     return own
 
 
-def with_other_controller_list(
+def answers_with_other_controllers(
     config: NodeConfig, answers: Sequence[DescribeNodeAnswer]
 ) -> Sequence[DescribeNodeAnswer]:
     """Return the answers of the nodes whose list of controllers differs from this node's."""
@@ -267,7 +269,7 @@ def may_bootstrap(config: NodeConfig, answers: Sequence[DescribeNodeAnswer]) -> 
     """
     is_first = config.bootstrap and config.node_id == config.controllers[0][0]
     all_answer = len(answers) == len(config.controllers) - 1
-    return is_first and all_answer and not with_other_controller_list(config, answers)
+    return is_first and all_answer and not answers_with_other_controllers(config, answers)
 
 
 def check_controller_hosts(config: NodeConfig, answers: Sequence[DescribeNodeAnswer]) -> None:
@@ -331,7 +333,7 @@ def check_no_other_process(node_id: NodeId, boot_id: int, live_boot_id: int) -> 
 # A member runs.
 
 
-def superseded_start_refusal(
+def superseded_process_error(
     identity: DirectoryIdentity, boot_id: int, registered: Node | None
 ) -> StreamlogError | None:
     """Return an IDENTITY_IN_USE error if the metadata has another process registered as this node.
@@ -387,7 +389,9 @@ def check_may_keep_running(
         )
 
 
-def claim_refusal(claim: MembershipClaim, node_id: NodeId, cluster_id: int) -> StreamlogError:
+def membership_claim_error(
+    claim: MembershipClaim, node_id: NodeId, cluster_id: int
+) -> StreamlogError:
     """Return the error that says that another cluster treats this node as its own member.
 
     `cluster_id` is this node's cluster, or 0 if its data directory is empty.

@@ -72,11 +72,11 @@ class WaitForReplicas:
 
 
 @dataclass(frozen=True, slots=True)
-class MembersReached:
+class MembershipChangeDone:
     """The final reconfiguration step: the Raft group already has its desired members."""
 
 
-MembershipStep = ChangeMembers | HandOverLeadership | WaitForReplicas | MembersReached
+MembershipStep = ChangeMembers | HandOverLeadership | WaitForReplicas | MembershipChangeDone
 
 
 def next_membership_step(
@@ -93,7 +93,7 @@ def next_membership_step(
     if present.joint:
         return WaitForReplicas()
     if present == target:
-        return MembersReached()
+        return MembershipChangeDone()
     desired = (*target.voters, *target.learners)
     missing = [replica for replica in desired if present.find(replica.replica_id) is None]
     if missing:
@@ -148,7 +148,7 @@ async def take_membership_step(
     try:
         async with asyncio.timeout(STEP_TIMEOUT_MS / 1_000):
             match step:
-                case MembersReached():
+                case MembershipChangeDone():
                     await group.change_membership(target)  # returns when it is committed
                     return True
                 case ChangeMembers(to):

@@ -42,7 +42,7 @@ TIMEOUT_MS: Final = 2_000
 _log = logging.getLogger(__name__)
 
 
-class MetadataReplica:
+class MetadataReplicaOpener:
     """Opens, creates or replaces this node's replica of the metadata at startup."""
 
     def __init__(
@@ -76,7 +76,7 @@ class MetadataReplica:
                 " start the node with an empty data directory and a node id that was never used",
             )
         if group.log.lost if group is not None else local.creations_forgotten:
-            group = await self._resolve_loss(group, bootstrap_record)
+            group = await self._recover_or_replace_replica(group, bootstrap_record)
             local = self._local_state.state
         if group is None:
             assert local.metadata_replica_id is not None
@@ -104,7 +104,7 @@ class MetadataReplica:
         is_first = membership.voters[0].replica_id == replica_id
         return await self._group_host.create(creation, campaign=is_first)
 
-    async def _resolve_loss(
+    async def _recover_or_replace_replica(
         self, group: ReplicatedGroup | None, bootstrap_record: BootstrapRecord
     ) -> ReplicatedGroup | None:
         """Wait, without a timeout, until this node's lost metadata replica is recovered or replaced.

@@ -73,7 +73,7 @@ class MetadataOperations:
         self._group_host = host
         self._forwarder = forwarding
         self._random = random
-        self._next_producer_id = self._producer_ids_end = 0
+        self._next_producer_id = self._producer_id_block_end = 0
         self._producer_ids_lock = asyncio.Lock()
         self.user_creation_hooks: list[Callable[[Sequence[str]], Awaitable[None]]] = []
         """The hooks that get the names of users before those are created or replaced.
@@ -199,14 +199,14 @@ class MetadataOperations:
         The unused ids of the node's current block are lost at a restart.
         """
         async with self._producer_ids_lock:
-            if self._next_producer_id == self._producer_ids_end:
+            if self._next_producer_id == self._producer_id_block_end:
                 # Asking twice at worst wastes a block.
                 executed = await self._forwarder.execute(
                     AllocateProducerIds(self._node_id, PRODUCER_ID_BLOCK_SIZE),
                     timeout_ms or self._settings.current.request_timeout_ms,
                 )
                 self._next_producer_id = executed.first_producer_id
-                self._producer_ids_end = self._next_producer_id + PRODUCER_ID_BLOCK_SIZE
+                self._producer_id_block_end = self._next_producer_id + PRODUCER_ID_BLOCK_SIZE
             self._next_producer_id += 1
             return self._next_producer_id - 1
 
@@ -363,7 +363,7 @@ class MetadataOperations:
         await self.wait_until_applied(executed.metadata_offset)
         return executed
 
-    async def current_metadata(self) -> MetadataState:
+    async def fetch_current_metadata(self) -> MetadataState:
         """Return metadata that has every change that was committed before the call.
 
         Raises StreamlogError: METADATA_*.

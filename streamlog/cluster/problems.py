@@ -35,7 +35,7 @@ class NodeProblems:
     """Holds the current problems of one node, and logs when each begins and ends."""
 
     def __init__(self) -> None:
-        self._current: dict[str, str] = {}
+        self._details_by_problem: dict[str, str] = {}
         self.get_security: Callable[[], NodeSecurity] | None = None
         """A function that returns the node's security status. The owner of the certificates sets it.
 
@@ -46,17 +46,17 @@ class NodeProblems:
     @property
     def current(self) -> Mapping[str, str]:
         """The node's current problems, oldest first: each name with an explanation and advice."""
-        return self._current
+        return self._details_by_problem
 
     def report(self, problem: Problem, detail: str) -> None:
         """Record a problem, or update the detail of one that is already recorded."""
-        if problem not in self._current:
+        if problem not in self._details_by_problem:
             _LOG.error("problem_found", extra={"problem": problem.value, "note": detail})
-        self._current[problem] = detail
+        self._details_by_problem[problem] = detail
 
     def clear(self, problem: Problem) -> None:
         """Clear a problem if it is recorded."""
-        if self._current.pop(problem, None) is not None:
+        if self._details_by_problem.pop(problem, None) is not None:
             _LOG.info("problem_over", extra={"problem": problem.value})
 
 
@@ -73,7 +73,7 @@ def report_clock_problems(problems: NodeProblems, clock: ClusterClock) -> None:
 
 
 def _describe_wrong_clock(clock: ClusterClock) -> str:
-    ahead_ms = clock.own_ahead_ms
+    ahead_ms = clock.own_clock_ahead_ms
     if abs(ahead_ms) <= clock.offset_max_ms:
         return "the clock was wrong until just now"
     return (
@@ -85,8 +85,8 @@ def _describe_wrong_clock(clock: ClusterClock) -> str:
 
 def _describe_disputed_clock(clock: ClusterClock) -> str:
     others = ", ".join(
-        f"node {node_id} {_format_seconds(ahead_ms - clock.own_ahead_ms)}"
-        for node_id, ahead_ms in sorted(clock.others_ahead_ms().items())
+        f"node {node_id} {_format_seconds(ahead_ms - clock.own_clock_ahead_ms)}"
+        for node_id, ahead_ms in sorted(clock.peer_clocks_ahead_ms().items())
     )
     return (
         f"too few clocks agree to tell which is right; ahead of this one by: {others}. Correct the"

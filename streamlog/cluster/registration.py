@@ -16,7 +16,7 @@ from streamlog.cluster.forwarding import CommandForwarder
 from streamlog.cluster.membership_rules import (
     DirectoryIdentity,
     format_controllers,
-    superseded_start_refusal,
+    superseded_process_error,
 )
 from streamlog.cluster.metadata.records import RegisterNode
 from streamlog.cluster.metadata.state import Node, Partition
@@ -78,15 +78,15 @@ class NodeRegistrar:
         From then on, a topic or node that the view lacks does not exist. Before that, the view may show
         the cluster as it was when this node was its only member.
         """
-        self._first_new_group_id: int | None = None
+        self._first_group_id_since_start: int | None = None
 
-    def is_created_since_start(self, partition: Partition) -> bool:
+    def is_partition_new_since_start(self, partition: Partition) -> bool:
         """Return whether the partition was created after this process caught up with the metadata."""
-        first = self._first_new_group_id
+        first = self._first_group_id_since_start
         return first is not None and partition.group_id >= first
 
     @property
-    def is_applied(self) -> bool:
+    def is_registration_applied(self) -> bool:
         """Whether this node has applied the metadata record that registers its current process."""
         return self._registered_node is not None and self._registered_node.boot_id == self._boot_id
 
@@ -95,7 +95,7 @@ class NodeRegistrar:
         return tuple((each.name, each.advertised) for each in self._settings.current.listeners)
 
     @property
-    def _is_incomplete(self) -> bool:
+    def _is_registration_incomplete(self) -> bool:
         """Whether the node must register again, to add its host name or its listeners.
 
         Those are stored only after the cluster version has been raised far enough.
@@ -146,7 +146,8 @@ class NodeRegistrar:
             except StreamlogError as error:
                 if self._clock.monotonic_ms() - since_ms > TIMEOUT_MS:
                     self._problems.report(
-                        Problem.CONTROLLERS_UNREACHABLE, self._describe_unreachable(error)
+                        Problem.CONTROLLERS_UNREACHABLE,
+                        self._describe_unreachable_controllers(error),
                     )
                 duplicates += error.reason is Reason.IDENTITY_IN_USE
                 if error.reason in FATAL_REASONS or duplicates > DUPLICATE_REFUSALS_MAX:
@@ -165,15 +166,15 @@ class NodeRegistrar:
             registered = None
             await self._view.wait_until_applied(executed.metadata_offset)
             if not self.caught_up.is_set() and (state := self._view.state) is not None:
-                self._first_new_group_id = state.next_group_id
+                self._first_group_id_since_start = state.next_group_id
             self._view.has_caught_up = True
             self.caught_up.set()
             while (
-                refusal := superseded_start_refusal(
+                refusal := superseded_process_error(
                     self._identity, self._boot_id, self._registered_node
                 )
             ) is None:
-                if self._is_incomplete:
+                if self._is_registration_incomplete:
                     break
                 await self._view.wait_for_change()
             if refusal is None:
@@ -184,7 +185,7 @@ class NodeRegistrar:
                 raise refusal
             # An earlier start's registration was committed late, so register this one again.
 
-    def _describe_unreachable(self, error: StreamlogError) -> str:
+    def _describe_unreachable_controllers(self, error: StreamlogError) -> str:
         return (
             f"the node cannot register: {error.message}. It advertises"
             f" {self._settings.current.advertised}, and looks for controllers at"

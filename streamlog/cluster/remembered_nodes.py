@@ -25,7 +25,7 @@ from streamlog.cluster.metadata.records import NodeRegistered
 CHUNK_BYTES: Final = 1 << 20
 
 
-def remembered_controllers(host: GroupHost) -> tuple[NodeId, ...]:
+def controllers_in_local_log(host: GroupHost) -> tuple[NodeId, ...]:
     """Return the voters of the newest metadata configuration on this disk, in ascending order.
 
     A joint configuration includes its old voters. The result is empty if this node has no metadata
@@ -39,7 +39,7 @@ def remembered_controllers(host: GroupHost) -> tuple[NodeId, ...]:
 
 
 @dataclass(frozen=True, slots=True)
-class RememberedAddress:
+class NodeAddressFromLog:
     """A node's address, taken from a registration in the log that may not be applied yet."""
 
     address: str
@@ -49,12 +49,12 @@ class RememberedAddress:
 
 async def read_addresses_from_log(
     log: ReplicaLog, codec: EntryCodec, begin: Position
-) -> dict[NodeId, RememberedAddress]:
+) -> dict[NodeId, NodeAddressFromLog]:
     """Return the newest address of each node that registered from offset `begin` on.
 
     A damaged log is read only up to the damage.
     """
-    found: dict[NodeId, RememberedAddress] = {}
+    found: dict[NodeId, NodeAddressFromLog] = {}
     at = max(begin, log.start.end)  # without a snapshot, `begin` may be below the start
     while not log.needs_install and at < log.end.end:
         try:
@@ -70,6 +70,6 @@ async def read_addresses_from_log(
             except UnreadableMetadata:
                 continue  # A newer release wrote it. Applying it will show if that is an error.
             if isinstance(record, NodeRegistered):
-                found[record.node_id] = RememberedAddress(record.address, Position(offset + 1))
+                found[record.node_id] = NodeAddressFromLog(record.address, Position(offset + 1))
         at = entries[-1].end
     return found

@@ -90,16 +90,16 @@ class Repairer:
         self._channels = channels
         self._damage_reports = damage
         self._codec = BatchEntryCodec()
-        self._wake = asyncio.Event()
-        damage.add_listener(self._wake.set)
+        self._damage_reported = asyncio.Event()
+        damage.add_listener(self._damage_reported.set)
 
     async def run(self) -> None:
         """Repair each damaged log range that the storage reports, retrying failures, until cancelled."""
         pause_ms = RETRY_PAUSE_MS
         while True:
             if not self._damage_reports.unrepaired:
-                self._wake.clear()
-                await self._wake.wait()
+                self._damage_reported.clear()
+                await self._damage_reported.wait()
                 pause_ms = RETRY_PAUSE_MS
             copies = 0
             for damaged in list(self._damage_reports.unrepaired.values()):
@@ -119,7 +119,7 @@ class Repairer:
         group = self._group_host.groups.get(damaged.group_id)
         if group is None or group.log.needs_install:
             # Removed, or a snapshot install is on its way.
-            self._damage_reports.close_report(
+            self._damage_reports.clear_damage(
                 damaged.group_id, damaged.start, repaired=False, of_snapshot=damaged.of_snapshot
             )
             return False
@@ -190,7 +190,7 @@ class Repairer:
             for node_id, address in addresses
             if address is not None
         ]
-        return sources or [("nobody", _fetch_from_nobody)]
+        return sources or [("nobody", _raise_no_intact_copy)]
 
     async def _fetch_range(
         self, node_id: NodeId, address: str, creation: GroupCreation, start: Position, end: Position
@@ -206,7 +206,7 @@ class Repairer:
         return entries, frames
 
 
-async def _fetch_from_nobody(start: Position, end: Position) -> FetchedEntries:
+async def _raise_no_intact_copy(start: Position, end: Position) -> FetchedEntries:
     raise NoIntactCopy([], deleted=False)
 
 
@@ -215,7 +215,7 @@ def _needs_snapshot_install(
 ) -> bool:
     """Return whether only a snapshot install can fix a damaged range that other replicas have deleted."""
     orders = cast("GroupLog", group.log).orders
-    if group.creation.freed_by_snapshots or (orders and orders[-1].defines_start):
+    if group.creation.freed_by_snapshots or (orders and orders[-1].defines_partition_start):
         return True
     return damaged.start < group.start and (waited or group.start < damaged.end)
 

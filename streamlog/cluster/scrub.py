@@ -91,7 +91,7 @@ class Scrubber:
             try:
                 frames = await log.read_file(at, end, READ_BYTES)
             except (LogCorrupt, OffsetOutOfRange):
-                following = self._resume_offset(group, at)
+                following = self._offset_after_failed_read(group, at)
                 if following is None:
                     raise
                 at = following
@@ -133,7 +133,7 @@ class Scrubber:
         due_ms = 1_000 * size_bytes / self._bytes_per_second()
         await asyncio.sleep(max(0.0, due_ms - spent_ms) / 1_000)
 
-    def _resume_offset(self, group: ReplicatedGroup, at: Position) -> Position | None:
+    def _offset_after_failed_read(self, group: ReplicatedGroup, at: Position) -> Position | None:
         """Return the offset at which to resume after a failed read, or None if it is unknown.
 
         That is the log's start if it has moved past `at`, or else the end of the damaged segment.

@@ -17,7 +17,7 @@ from replication.types import METADATA_GROUP, GroupId, NodeId, Position
 from streamlog.cluster.metadata.hosts import host_count
 from streamlog.cluster.metadata.records import Record, users_deleted_by
 from streamlog.cluster.metadata.state import MetadataState, Node, Partition, Topic
-from streamlog.cluster.remembered_nodes import RememberedAddress
+from streamlog.cluster.remembered_nodes import NodeAddressFromLog
 from streamlog.cluster.topic_changes import TopicChanges
 from streamlog.model.access.policy import AccessPolicy
 from streamlog.model.cluster_version import (
@@ -67,15 +67,15 @@ class ClusterView:
         self._configured_addresses = {
             NodeId(node_id): address for node_id, address in config.controllers
         }
-        self._remembered_addresses: dict[NodeId, RememberedAddress] = {}
+        self._addresses_from_unapplied_log: dict[NodeId, NodeAddressFromLog] = {}
         self._cluster_id = 0
         self._state: MetadataState | None = None
         self._metadata_offset = Position(0)
         self._other_node_ids: tuple[NodeId, ...] = ()
         self._change_waiters: dict[Future[None], None] = {}
         """The futures that wait for the next change."""
-        self._policy_watchers: list[Callable[[], None]] = []
-        self._user_watchers: list[Callable[[Sequence[str]], None]] = []
+        self._access_policy_watchers: list[Callable[[], None]] = []
+        self._user_deletion_watchers: list[Callable[[Sequence[str]], None]] = []
         self.has_caught_up = False
         """Whether this start of the node has applied its own registration."""
         self.topic_changes = TopicChanges()
@@ -107,7 +107,7 @@ class ClusterView:
 
         The call is synchronous, and precedes every other notification of the change.
         """
-        self._policy_watchers.append(watcher)
+        self._access_policy_watchers.append(watcher)
 
     def on_users_deleted(self, watcher: Callable[[Sequence[str]], None]) -> None:
         """Register `watcher` to be called synchronously with the names of deleted users.
@@ -115,7 +115,7 @@ class ClusterView:
         It is called even for a user that has been created again. It is not called for deletions that this
         node learns only from a snapshot.
         """
-        self._user_watchers.append(watcher)
+        self._user_deletion_watchers.append(watcher)
 
     def nodes(self) -> Sequence[Node]:
         """Return the registered nodes, ordered by id."""
@@ -132,12 +132,12 @@ class ClusterView:
 
         Other nodes reach a node at the address of its first listener.
         """
-        if node_id in self._remembered_addresses:
-            return self._remembered_addresses[node_id].address
+        if node_id in self._addresses_from_unapplied_log:
+            return self._addresses_from_unapplied_log[node_id].address
         if self._state is not None:
             node = self._state.nodes.get(node_id)
             if node is not None:
-                return node.address_at(listener)
+                return node.address_for_listener(listener)
         return self._configured_addresses.get(node_id)
 
     def fallback_address_of(self, node_id: NodeId) -> str | None:
@@ -151,7 +151,7 @@ class ClusterView:
 
     def has_registered(self, node_id: NodeId) -> bool:
         """Return whether the node's address is known from its registration, not just from settings."""
-        return node_id in self._remembered_addresses or self.node(node_id) is not None
+        return node_id in self._addresses_from_unapplied_log or self.node(node_id) is not None
 
     def other_nodes(self) -> Sequence[NodeId]:
         """Return the ids of all other known nodes, in ascending order.
@@ -202,9 +202,9 @@ class ClusterView:
 
         A report tells a node of a large cluster which nodes are alive, and which leaders have changed.
         """
-        return self.has_version(VERSION_WITH_CONTROLLER_REPORTS)
+        return self.has_cluster_version(VERSION_WITH_CONTROLLER_REPORTS)
 
-    def has_version(self, version: int) -> bool:
+    def has_cluster_version(self, version: int) -> bool:
         """Return whether the cluster is known to have at least this version."""
         return self._state is not None and self._state.cluster_version >= version
 
@@ -234,12 +234,12 @@ class ClusterView:
         """Set the id of the cluster that this node belongs to. Only `Cluster.start` calls this."""
         self._cluster_id = cluster_id
 
-    def remember_addresses(self, addresses: Mapping[NodeId, RememberedAddress]) -> None:
+    def use_addresses_from_log(self, addresses: Mapping[NodeId, NodeAddressFromLog]) -> None:
         """Use node addresses from registrations that are in the metadata log but not applied yet.
 
         Each address is used until its registration is applied.
         """
-        self._remembered_addresses = dict(addresses)
+        self._addresses_from_unapplied_log = dict(addresses)
         self._drop_applied_addresses()
         self._refresh_other_nodes()
 
@@ -270,10 +270,10 @@ class ClusterView:
         self._metadata_offset = offset
         if access_changed:
             vars(self).pop("policy", None)
-            for watcher in self._policy_watchers:
+            for watcher in self._access_policy_watchers:
                 watcher()
         if deleted := [name for each in records or () for name in users_deleted_by(each)]:
-            for user_watcher in self._user_watchers:
+            for user_watcher in self._user_deletion_watchers:
                 user_watcher(deleted)
         if self._drop_applied_addresses() or nodes_changed:
             self._refresh_other_nodes()
@@ -284,31 +284,31 @@ class ClusterView:
                 waiter.set_result(None)
 
     def _drop_applied_addresses(self) -> bool:
-        """Forget the addresses from `remember_addresses` whose registrations have now been applied.
+        """Forget the addresses from `use_addresses_from_log` whose registrations have now been applied.
 
         Return whether any address was forgotten.
         """
         known = [
             n
-            for n, at in self._remembered_addresses.items()
+            for n, at in self._addresses_from_unapplied_log.items()
             if at.applied_at_offset <= self._metadata_offset
         ]
         for node_id in known:
-            del self._remembered_addresses[node_id]
+            del self._addresses_from_unapplied_log[node_id]
         return bool(known)
 
     def _refresh_other_nodes(self) -> None:
         registered = () if self._state is None else tuple(self._state.nodes)
         removed = frozenset() if self._state is None else self._state.removed_nodes
         every = (
-            {*registered, *self._remembered_addresses, *self._configured_addresses}
+            {*registered, *self._addresses_from_unapplied_log, *self._configured_addresses}
             - {self._node_id}
             - removed
         )
         self._other_node_ids = tuple(sorted(every))
 
 
-def require_version(view: ClusterView, what: str, needed: int) -> None:
+def require_cluster_version(view: ClusterView, what: str, needed: int) -> None:
     """Raise UNSUPPORTED_VERSION unless the cluster has version `needed`. `what` names the feature."""
     if (version := view.state.cluster_version if view.state else 0) < needed:
         raise StreamlogError(

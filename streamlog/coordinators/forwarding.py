@@ -41,7 +41,7 @@ class CoordinatorForwarder(Generic[CoordinatorT]):
         """
         self._feature_name = feature_name
         self._view = view
-        self._cluster_version = cluster_version
+        self._required_cluster_version = cluster_version
         self._calls = calls
         self._coordinators = coordinators
 
@@ -56,11 +56,11 @@ class CoordinatorForwarder(Generic[CoordinatorT]):
     def _check_cluster_version(self) -> None:
         state = self._view.state
         assert state is not None  # Calls are refused until the node has joined its cluster.
-        if state.cluster_version < self._cluster_version:
+        if state.cluster_version < self._required_cluster_version:
             raise StreamlogError(
                 Reason.UNSUPPORTED_VERSION,
                 version_needed_message(
-                    self._feature_name, self._cluster_version, state.cluster_version
+                    self._feature_name, self._required_cluster_version, state.cluster_version
                 ),
             )
 

@@ -41,14 +41,14 @@ def read_toml(path: Path) -> dict[str, Any]:
     with suppress(ValueError, RecursionError):
         return tomllib.loads(text)
     # TOML refuses `bind` beside `bind.protocol` unless the longer key is in quotes.
-    text = _DOTTED_KEY.sub(r'"\1"', _REPAIRABLE_TOKEN.sub(_repair_token, text))
+    text = _DOTTED_KEY.sub(r'"\1"', _REPAIRABLE_TOKEN.sub(_repair_quotes_or_space, text))
     try:
         return tomllib.loads(text)
     except (ValueError, RecursionError) as error:  # Also thousands of digits, or of brackets.
         raise UnusableFile(f"is not TOML: {error}{_advice_for_error(str(error), text)}") from error
 
 
-def _repair_token(piece: re.Match[str]) -> str:
+def _repair_quotes_or_space(piece: re.Match[str]) -> str:
     if piece["double"] is not None:
         return f'"{piece["double"]}"'
     if piece["single"] is not None:

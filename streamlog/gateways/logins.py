@@ -52,7 +52,7 @@ class LoginCache(Generic[ClientT]):
         self._connect = connect
         self._logins: dict[bytes, GatewayLogin[ClientT]] = {}
         """The logins by the hash of their credential, with the least recently used first."""
-        self._attempt_shares = SharedLimit(NEW_LOGINS_MAX)
+        self._login_attempt_limit = SharedLimit(NEW_LOGINS_MAX)
 
     @asynccontextmanager
     async def use_login(
@@ -87,11 +87,11 @@ class LoginCache(Generic[ClientT]):
             await self._logins.popitem()[1].close()
 
     async def _log_in(self, credential: str, address: str) -> GatewayLogin[ClientT]:
-        if not self._attempt_shares.may_take(address):
+        if not self._login_attempt_limit.may_take(address):
             raise TooManyLogins("Too many logins are in progress. Try again.")
         client = self._connect(credential)
         try:
-            with self._attempt_shares.holding(address):
+            with self._login_attempt_limit.holding(address):
                 principal = await _principal_of(client)
         except BaseException as error:
             await client.close()

@@ -25,7 +25,7 @@ class GroupAlarms:
         """Take `name_of`, a function that returns a partition's name for log messages."""
         self._partition_name_of = name_of
         self._stalled_members: dict[tuple[GroupName, MemberId], None] = {}
-        self._groups_with_unowned: dict[GroupName, None] = {}
+        self._groups_with_unowned_partitions: dict[GroupName, None] = {}
 
     def update(self, survey: GroupSurvey) -> None:
         """Log the alarms that have begun or ended since the previous survey."""
@@ -40,9 +40,9 @@ class GroupAlarms:
                     extra={"group": group, "member_id": member_id, "idle_ms": int(for_ms)},
                 )
         for group, partitions in survey.unowned.items():
-            if room and group not in self._groups_with_unowned:
+            if room and group not in self._groups_with_unowned_partitions:
                 room -= 1
-                self._groups_with_unowned[group] = None
+                self._groups_with_unowned_partitions[group] = None
                 self._log_unowned_partitions(group, partitions)
 
     def _log_unowned_partitions(
@@ -66,8 +66,10 @@ class GroupAlarms:
                 "group_alarm_over",
                 extra={"group": group, "what": "group_member_stalled", "member_id": member_id},
             )
-        for group in [name for name in self._groups_with_unowned if name not in survey.unowned]:
-            del self._groups_with_unowned[group]
+        for group in [
+            name for name in self._groups_with_unowned_partitions if name not in survey.unowned
+        ]:
+            del self._groups_with_unowned_partitions[group]
             _log.info(
                 "group_alarm_over",
                 extra={"group": group, "what": "group_partitions_unowned", "member_id": ""},

@@ -19,13 +19,13 @@ def have_same_topics(one: TopicCatalog, other: TopicCatalog) -> bool:
     return one.by_name is other.by_name
 
 
-def _view_of(topic: Topic | None) -> TopicView | None:
+def _to_topic_view(topic: Topic | None) -> TopicView | None:
     if topic is None or is_internal(topic.name):
         return None
     return TopicView(TopicId(topic.topic_id), topic.name, len(topic.partitions))
 
 
-def _serials_of(topic: Topic) -> Sequence[PartitionSerial]:
+def _partition_creation_serials(topic: Topic) -> Sequence[PartitionSerial]:
     """Return a serial number for each partition of the topic, which shows the order of creation.
 
     Raft group ids serve for that, because they increase, are unique and survive moves.
@@ -66,7 +66,7 @@ class TopicCatalogCache:
         gives up its name before a newer topic takes it.
         """
         catalog = self._catalog
-        views = {each: _view_of(topics.get(each)) for each in topic_ids}
+        views = {each: _to_topic_view(topics.get(each)) for each in topic_ids}
         changed = {each: view for each, view in views.items() if view != catalog.by_id.get(each)}
         if not changed:
             return catalog
@@ -78,7 +78,7 @@ class TopicCatalogCache:
                 del by_name[by_id.pop(topic_id).name], serials[topic_id]
             else:
                 by_name[view.name] = by_id[topic_id] = view
-                serials[topic_id] = _serials_of(topics[topic_id])
+                serials[topic_id] = _partition_creation_serials(topics[topic_id])
         return TopicCatalog(0, by_name, by_id, serials)
 
     async def wait_for_change(self, since: TopicCatalog) -> TopicCatalog:

@@ -73,4 +73,4 @@ async def _wait_for_group_change(
 
 
 def _renew_session(coordinator: GroupCoordinator, caller: ClassicCaller) -> None:
-    coordinator.leader_state().record_poll(caller.group, caller.member_id)
+    coordinator.leader_state().record_kafka_member_contact(caller.group, caller.member_id)

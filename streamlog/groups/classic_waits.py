@@ -34,13 +34,13 @@ class ClassicGroupWaiters:
         self._pending_member_ids: dict[tuple[GroupName, MemberId], bool] = {}
         self._change_events: dict[GroupName, asyncio.Event] = {}
 
-    def add_pending_id(self, name: GroupName, member_id: MemberId) -> None:
+    def add_pending_member_id(self, name: GroupName, member_id: MemberId) -> None:
         """Remember a member id that was issued to a new member, so that its next JoinGroup may use it."""
         self._pending_member_ids[name, member_id] = True
         if len(self._pending_member_ids) > PENDING_IDS_MAX:
             del self._pending_member_ids[next(iter(self._pending_member_ids))]
 
-    def take_pending_id(self, name: GroupName, member_id: MemberId) -> bool:
+    def take_pending_member_id(self, name: GroupName, member_id: MemberId) -> bool:
         """Return whether this member id was issued and is still unused, and mark it as used.
 
         An id works only once, so that an expired member learns that it lost its partitions.
@@ -53,7 +53,7 @@ class ClassicGroupWaiters:
             async with asyncio.timeout(timeout_ms / 1_000):
                 await self._change_events.setdefault(name, asyncio.Event()).wait()
 
-    def wake_affected(self, records: Iterable[Record]) -> None:
+    def wake_for_records(self, records: Iterable[Record]) -> None:
         """Wake the waiting JoinGroup and SyncGroup requests of the groups that these records change."""
         for record in records:
             if record.group in self._change_events and _should_wake_waiters(record):

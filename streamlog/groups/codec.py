@@ -119,7 +119,7 @@ def assignment_to_proto(
     return message
 
 
-def description_to_proto(group: GroupDetails) -> pb.DescribeGroupResponse:
+def group_details_to_proto(group: GroupDetails) -> pb.DescribeGroupResponse:
     """Convert a consumer group's details to a DescribeGroup response.
 
     The caller must add whether each member is connected, and which node is the coordinator.

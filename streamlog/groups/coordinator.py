@@ -17,16 +17,16 @@ from consumer_groups.commands import (
     CommitOffsets,
     DeleteGroup,
     DeleteOffsets,
-    EndStaging,
     ExpireOffsets,
     Join,
     Leave,
     MemberCommit,
+    NonMemberCommit,
     OffsetToCommit,
-    Poll,
+    PollingHeartbeat,
     ResetOffsets,
+    ResolveStagedOffsets,
     StageOffsets,
-    StoreOffsets,
 )
 from consumer_groups.coordinator import queries
 from consumer_groups.coordinator.state import CoordinatorState
@@ -59,7 +59,7 @@ from streamlog.coordinators.coordinator import PartitionCoordinator
 from streamlog.groups.catalogs import TopicCatalogCache, have_same_topics
 from streamlog.groups.counters import GroupCounters
 from streamlog.groups.findings import AlarmThresholds, Finding
-from streamlog.groups.held import HeldOffsetRange
+from streamlog.groups.held import InProgressOffsetRange
 from streamlog.groups.leader_state import GroupLeaderState
 from streamlog.groups.machine import GroupMachine
 from streamlog.groups.sessions import MemberSession
@@ -87,7 +87,7 @@ class GroupCoordinator(PartitionCoordinator[CoordinatorState, Command, Record, G
         counters: GroupCounters,
     ) -> None:
         super().__init__(group, GroupMachine(), codec, clock, settings)
-        self._catalogs = catalogs
+        self._topic_catalog_cache = catalogs
         self._counters = counters
 
     # Members.
@@ -107,7 +107,7 @@ class GroupCoordinator(PartitionCoordinator[CoordinatorState, Command, Record, G
 
     async def update_member(self, session: MemberSession, info: MemberInfo, epoch: Epoch) -> None:
         """Update the subscription and the settings of a connected member."""
-        lead = self._leader_state_for(session)
+        lead = self._leader_state_for_session(session)
         lead.record_contact(session)
         await self._execute_join(lead, session.group, info, epoch)
         session.mark_assignment_due()
@@ -120,7 +120,7 @@ class GroupCoordinator(PartitionCoordinator[CoordinatorState, Command, Record, G
         epoch: Epoch,
         user: str = "",
     ) -> None:
-        catalog = self._catalogs.current()
+        catalog = self._topic_catalog_cache.current()
         with lead.track_join(name, info) as is_instance_connected:
             now_ms = self._clock.wall_ms()
             await self._execute(
@@ -136,7 +136,7 @@ class GroupCoordinator(PartitionCoordinator[CoordinatorState, Command, Record, G
             )
         self.refresh_topics_if_changed(name, catalog)
 
-    async def poll(self, command: Poll) -> PollResult:
+    async def poll(self, command: PollingHeartbeat) -> PollResult:
         """Handle a heartbeat of a Kafka KIP-848 consumer, and return its assignment.
 
         Such a consumer cannot take over the instance id of a native member that is connected.
@@ -147,7 +147,7 @@ class GroupCoordinator(PartitionCoordinator[CoordinatorState, Command, Record, G
             response = await self._execute(
                 replace(command, is_instance_connected=is_instance_connected)
             )
-        lead.record_poll(name, command.member.member_id)
+        lead.record_kafka_member_contact(name, command.member.member_id)
         self.refresh_topics_if_changed(name, command.catalog)
         return cast("PollResult", response)
 
@@ -161,7 +161,7 @@ class GroupCoordinator(PartitionCoordinator[CoordinatorState, Command, Record, G
         self, session: MemberSession, epoch: Epoch, assigned_count: int, handled_count: int
     ) -> queries.HeartbeatResult:
         """Renew the member's session, and resend its assignment if it has missed the latest one."""
-        self._leader_state_for(session).record_contact(session, handled_count)
+        self._leader_state_for_session(session).record_contact(session, handled_count)
         answer = await self.read(
             lambda state: queries.check_heartbeat(
                 state, session.group, session.member_id, epoch, assigned_count
@@ -175,7 +175,7 @@ class GroupCoordinator(PartitionCoordinator[CoordinatorState, Command, Record, G
         self, session: MemberSession, epoch: Epoch, revoked: Sequence[TopicPartition]
     ) -> None:
         """Record that the member has released `revoked`, and send it its new assignment."""
-        self._leader_state_for(session).record_contact(session)
+        self._leader_state_for_session(session).record_contact(session)
         await self._execute(
             AcknowledgeRevocation(session.group, session.member_id, epoch, tuple(revoked))
         )
@@ -185,7 +185,7 @@ class GroupCoordinator(PartitionCoordinator[CoordinatorState, Command, Record, G
         self, session: MemberSession, epoch: Epoch, offsets: Sequence[OffsetToCommit]
     ) -> None:
         """Store the member's offsets, and return once they are committed."""
-        lead = self._leader_state_for(session)
+        lead = self._leader_state_for_session(session)
         lead.record_contact(session)
         await lead.commits.add(
             CommitOffsets(
@@ -195,7 +195,7 @@ class GroupCoordinator(PartitionCoordinator[CoordinatorState, Command, Record, G
 
     async def leave(self, session: MemberSession) -> None:
         """Remove the member from its group, and return once that is committed."""
-        lead = self._leader_state_for(session)
+        lead = self._leader_state_for_session(session)
         # Disconnect first, so that the stream ends normally instead of with UNKNOWN_MEMBER.
         lead.on_disconnected(session)
         await self._execute(Leave(session.group, session.member_id, self._clock.wall_ms()))
@@ -208,7 +208,7 @@ class GroupCoordinator(PartitionCoordinator[CoordinatorState, Command, Record, G
         """
         found = queries.current_assignment(self.state, session.group, session.member_id)
         group = self.state.groups[session.group]
-        if unstable := group.staged_partitions():
+        if unstable := group.partitions_in_open_transactions():
             ready = tuple(
                 grant
                 for grant in found.assigned
@@ -216,7 +216,7 @@ class GroupCoordinator(PartitionCoordinator[CoordinatorState, Command, Record, G
                 or (*grant.partition, grant.epoch) in session.grants
             )
             if len(ready) < len(found.assigned) and self._leader_state is not None:
-                self._leader_state.sessions_awaiting_offsets.setdefault(session.group, {})[
+                self._leader_state.sessions_blocked_by_transactions.setdefault(session.group, {})[
                     session
                 ] = None
             found = replace(found, assigned=ready)
@@ -237,9 +237,9 @@ class GroupCoordinator(PartitionCoordinator[CoordinatorState, Command, Record, G
 
         If the group is new, `user` becomes its creator.
         """
-        catalog = self._catalogs.current()
+        catalog = self._topic_catalog_cache.current()
         now_ms = self._clock.wall_ms()
-        await self._execute(StoreOffsets(name, tuple(offsets), catalog, now_ms, user))
+        await self._execute(NonMemberCommit(name, tuple(offsets), catalog, now_ms, user))
         self.refresh_topics_if_changed(name, catalog)
 
     async def stage_offsets(self, command: StageOffsets) -> None:
@@ -250,13 +250,13 @@ class GroupCoordinator(PartitionCoordinator[CoordinatorState, Command, Record, G
         await self._execute(command)
         self.refresh_topics_if_changed(command.caller.group, command.catalog)
 
-    async def end_staging(self, command: EndStaging) -> None:
+    async def end_staging(self, command: ResolveStagedOffsets) -> None:
         """Commit or discard the pending offsets of a transaction that has ended, if it has any."""
         await self._execute(command)
 
     async def reset_offsets(self, name: GroupName, offsets: Sequence[OffsetToCommit]) -> Epoch:
         """Set committed offsets, and return the group's resulting epoch."""
-        catalog = self._catalogs.current()
+        catalog = self._topic_catalog_cache.current()
         response = await self._execute(
             ResetOffsets(name, tuple(offsets), catalog, self._clock.wall_ms())
         )
@@ -281,7 +281,7 @@ class GroupCoordinator(PartitionCoordinator[CoordinatorState, Command, Record, G
         empty if the group does not exist. With `stable`, raise CONCURRENT_TRANSACTIONS while an open
         transaction may still change one of the offsets.
         """
-        catalog = self._catalogs.current()
+        catalog = self._topic_catalog_cache.current()
         try:
             commits, from_start, group = await self.read(
                 lambda state: (
@@ -294,7 +294,7 @@ class GroupCoordinator(PartitionCoordinator[CoordinatorState, Command, Record, G
             if error.reason is GroupReason.UNKNOWN_GROUP:
                 return {}, ()
             raise
-        unstable = group.staged_partitions() if stable else frozenset()
+        unstable = group.partitions_in_open_transactions() if stable else frozenset()
         if unstable and (partitions is None or not unstable.isdisjoint(partitions)):
             raise StreamlogError(
                 Reason.CONCURRENT_TRANSACTIONS,
@@ -338,7 +338,7 @@ class GroupCoordinator(PartitionCoordinator[CoordinatorState, Command, Record, G
 
     def records_in_progress(
         self, name: GroupName, member_id: MemberId
-    ) -> dict[HeldOffsetRange, int]:
+    ) -> dict[InProgressOffsetRange, int]:
         """Return the offset ranges that a connected member is working on, and for how many ms."""
         return (
             {}
@@ -347,10 +347,10 @@ class GroupCoordinator(PartitionCoordinator[CoordinatorState, Command, Record, G
         )
 
     def report_records_in_progress(
-        self, session: MemberSession, held: Iterable[HeldOffsetRange]
+        self, session: MemberSession, held: Iterable[InProgressOffsetRange]
     ) -> None:
         """Store the offset ranges that the member's heartbeat reports as being worked on."""
-        session.held_records.report(held, self._clock.monotonic_ms())
+        session.records_in_progress.report(held, self._clock.monotonic_ms())
 
     def findings(self, name: GroupName) -> tuple[Finding, ...]:
         """Return the group's stalled members, unowned partitions and missing topics.
@@ -417,7 +417,7 @@ class GroupCoordinator(PartitionCoordinator[CoordinatorState, Command, Record, G
             execute=self._execute,
             now_state=lambda: self.state,
             clock=self._clock,
-            catalogs=self._catalogs,
+            catalogs=self._topic_catalog_cache,
             commits=CommitBatcher(
                 self.group, self._commit_batch, self.not_leader_error, self._tasks.start
             ),
@@ -428,13 +428,13 @@ class GroupCoordinator(PartitionCoordinator[CoordinatorState, Command, Record, G
         self, leading: GroupLeaderState, records: Sequence[Record], state: CoordinatorState
     ) -> None:
         leading.on_groups_changed(dict.fromkeys(record.group for record in records), state)
-        leading.classic_waiters.wake_affected(records)
-        if leading.sessions_awaiting_offsets:
+        leading.classic_waiters.wake_for_records(records)
+        if leading.sessions_blocked_by_transactions:
             for record in records:
                 if isinstance(record, StagingEnded | OffsetsStaged):  # Either may release offsets.
-                    for session in leading.sessions_awaiting_offsets.pop(record.group, ()):
+                    for session in leading.sessions_blocked_by_transactions.pop(record.group, ()):
                         session.mark_assignment_due()
-        self._counters.count_applied(records)
+        self._counters.count_applied_records(records)
 
     def on_machine_failed(self, failure: StateMachineFailed) -> None:
         _log.error("group_coordinator_failed", extra={"reason": str(failure)})
@@ -444,7 +444,7 @@ class GroupCoordinator(PartitionCoordinator[CoordinatorState, Command, Record, G
 
     # Helpers.
 
-    def _leader_state_for(self, session: MemberSession) -> GroupLeaderState:
+    def _leader_state_for_session(self, session: MemberSession) -> GroupLeaderState:
         """Return the in-memory leader state for a member's request. Raise if its session has ended."""
         if session.ended:
             raise session.end_error or self.not_leader_error()
@@ -454,9 +454,9 @@ class GroupCoordinator(PartitionCoordinator[CoordinatorState, Command, Record, G
         return cast("Response", await self.execute(command))
 
     async def _commit_batch(self, commits: tuple[MemberCommit, ...]) -> BatchedCommitsResult:
-        command = BatchedCommits(commits, self._catalogs.current())
+        command = BatchedCommits(commits, self._topic_catalog_cache.current())
         decided = cast("BatchedCommitsResult", await self.execute(command))
-        self._counters.count_merged(decided)
+        self._counters.count_merged_commits(decided)
         return decided
 
     def refresh_topics_if_changed(self, name: GroupName, catalog: TopicCatalog) -> None:
@@ -466,6 +466,6 @@ class GroupCoordinator(PartitionCoordinator[CoordinatorState, Command, Record, G
         the update that all other groups got.
         """
         if self._leader_state is not None and not have_same_topics(
-            self._catalogs.current(), catalog
+            self._topic_catalog_cache.current(), catalog
         ):
             self._leader_state.schedule_topic_refresh(name)

@@ -17,7 +17,7 @@ class GroupCounters:
         self.committed_offsets = 0
         self.rebalances: dict[Cause, int] = dict.fromkeys(Cause, 0)
 
-    def count_applied(self, records: Iterable[Record]) -> None:
+    def count_applied_records(self, records: Iterable[Record]) -> None:
         """Count the offset commits and rebalances in records that this node committed as leader."""
         for record in records:
             if isinstance(record, OffsetsCommitted):
@@ -26,10 +26,10 @@ class GroupCounters:
             elif isinstance(record, EpochBumped):
                 self.rebalances[record.cause] += 1
 
-    def count_merged(self, decided: BatchedCommitsResult) -> None:
+    def count_merged_commits(self, decided: BatchedCommitsResult) -> None:
         """Count the offset commits that batching merged into the log record of another commit.
 
-        `count_applied` sees only the merged record.
+        `count_applied_records` sees only the merged record.
         """
         self.commits += decided.merged_commits
         self.committed_offsets += decided.merged_offsets

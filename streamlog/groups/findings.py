@@ -44,17 +44,17 @@ class Finding:
     """A description for operators."""
 
 
-def findings_of(
+def find_group_problems(
     group: Group, deadlines: MemberDeadlines, now_ms: float, bounds: AlarmThresholds
 ) -> tuple[Finding, ...]:
     """Return a group's stalled members, unowned partitions and missing topics, up to FINDINGS_MAX.
 
     `now_ms` must be on the same monotonic clock as `deadlines`.
     """
-    return tuple(islice(_iterate_findings(group, deadlines, now_ms, bounds), FINDINGS_MAX))
+    return tuple(islice(_iterate_group_problems(group, deadlines, now_ms, bounds), FINDINGS_MAX))
 
 
-def _iterate_findings(
+def _iterate_group_problems(
     group: Group, deadlines: MemberDeadlines, now_ms: float, bounds: AlarmThresholds
 ) -> Iterator[Finding]:
     known = {view.name: None for view in group.topics.values()}

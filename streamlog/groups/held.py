@@ -14,7 +14,7 @@ HELD_RANGES_MAX: Final = 32
 """The number of entries that are kept for one member."""
 
 
-class HeldOffsetRange(NamedTuple):
+class InProgressOffsetRange(NamedTuple):
     """A range of offsets in one partition that a member is working on. The end is exclusive."""
 
     topic_id: int
@@ -23,14 +23,14 @@ class HeldOffsetRange(NamedTuple):
     end_offset: int
 
 
-class HeldRecordsTracker:
+class InProgressRecordsTracker:
     """The offset ranges that one member last reported as in progress, with the age of each."""
 
     def __init__(self) -> None:
-        self._first_reported_ms: dict[HeldOffsetRange, float] = {}
+        self._first_reported_ms: dict[InProgressOffsetRange, float] = {}
         self._last_report_ms = 0.0
 
-    def report(self, held: Iterable[HeldOffsetRange], now_ms: float) -> None:
+    def report(self, held: Iterable[InProgressOffsetRange], now_ms: float) -> None:
         """Store the offset ranges that the member now reports as in progress, dropping the others.
 
         A range that was also in the previous report keeps its age.
@@ -41,7 +41,7 @@ class HeldRecordsTracker:
         }
         self._last_report_ms = now_ms
 
-    def durations_ms(self) -> dict[HeldOffsetRange, int]:
+    def durations_ms(self) -> dict[InProgressOffsetRange, int]:
         """Return how long the member has been reporting each offset range as in progress.
 
         The time since its last report does not count, because a member that has gone silent may have

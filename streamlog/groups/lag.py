@@ -16,7 +16,7 @@ from replication.errors import ReplicationError
 from replication.intervals import gather_bounded
 from replication.ports import CallFailed
 from replication.types import NodeId
-from streamlog.groups.survey import GroupPosition
+from streamlog.groups.survey import GroupCommittedOffset
 from streamlog.model.errors import StreamlogError
 from streamlog.partitions.leader_calls import PartitionLeaderCalls
 from streamlog.v1 import log_service_pb2 as log
@@ -47,7 +47,7 @@ class GroupLagReader:
         self._calls = calls
 
     async def read(
-        self, positions: Iterable[GroupPosition]
+        self, positions: Iterable[GroupCommittedOffset]
     ) -> dict[PartitionOffsetKey, UnreadBacklog]:
         """Return the unread backlog after each committed offset, by (topic id, partition, offset).
 
@@ -99,11 +99,11 @@ class GroupLagReader:
                 return
             for place, answer in zip(some, response.answers, strict=False):
                 if not answer.HasField("error"):
-                    found[place] = _backlog_of_answer(answer)
+                    found[place] = _backlog_from_offset_answer(answer)
             await asyncio.sleep(0)
 
 
-def _backlog_of_answer(answer: log.OffsetAnswer) -> UnreadBacklog:
+def _backlog_from_offset_answer(answer: log.OffsetAnswer) -> UnreadBacklog:
     if not answer.HasField("timestamp_ms"):
         return UnreadBacklog(0, None)
     return UnreadBacklog(max(0, answer.high_watermark - answer.offset), answer.timestamp_ms)

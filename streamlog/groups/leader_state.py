@@ -39,8 +39,8 @@ from replication.intervals import gather_bounded
 from replication.ports import Clock
 from streamlog.groups.catalogs import TopicCatalogCache, have_same_topics
 from streamlog.groups.classic_waits import ClassicGroupWaiters
-from streamlog.groups.findings import AlarmThresholds, Finding, findings_of
-from streamlog.groups.held import HeldOffsetRange
+from streamlog.groups.findings import AlarmThresholds, Finding, find_group_problems
+from streamlog.groups.held import InProgressOffsetRange
 from streamlog.groups.sessions import MemberSession
 from streamlog.groups.waiting_commits import CommitBatcher
 from streamlog.model.errors import Reason, StreamlogError
@@ -74,21 +74,21 @@ class GroupLeaderState:
         If `no_progress_ms` is 0, no member expires for lack of progress. `execute` raises the
         errors of the state machine runtime.
         """
-        self._execute = execute
-        self._current_state = now_state
+        self._execute_command = execute
+        self._get_coordinator_state = now_state
         self._clock = clock
-        self._catalogs = catalogs
+        self._topic_catalog_cache = catalogs
         self._deadlines = MemberDeadlines(state, clock.monotonic_ms(), no_progress_ms or None)
         self._sessions: dict[GroupName, dict[MemberId, MemberSession]] = {}
-        self._joining_by_instance: dict[tuple[GroupName, InstanceId], MemberId] = {}
-        self.sessions_awaiting_offsets: dict[GroupName, dict[MemberSession, None]] = {}
+        self._joining_member_by_instance_id: dict[tuple[GroupName, InstanceId], MemberId] = {}
+        self.sessions_blocked_by_transactions: dict[GroupName, dict[MemberSession, None]] = {}
         """The sessions from which a grant is withheld, because a transaction has staged its offset."""
         self.commits = commits
         self.classic_waiters = ClassicGroupWaiters()
-        self._sleeps_until_ms = float("inf")
-        self._deadline_moved = asyncio.Event()
+        self._next_deadline_check_ms = float("inf")
+        self._earlier_deadline_event = asyncio.Event()
         self._groups_to_refresh: dict[GroupName, None] = {}
-        self._refresh_due = asyncio.Event()
+        self._topic_refresh_due = asyncio.Event()
 
     def background_tasks(self) -> Sequence[Coroutine[Any, Any, None]]:
         """Return the coroutines that run for as long as this node leads."""
@@ -106,8 +106,8 @@ class GroupLeaderState:
             for session in list(self._sessions.get(name, {}).values()):
                 self._update_session(session, group)
         next_ms = self._deadlines.next_deadline_ms()
-        if next_ms is not None and next_ms < self._sleeps_until_ms:
-            self._deadline_moved.set()
+        if next_ms is not None and next_ms < self._next_deadline_check_ms:
+            self._earlier_deadline_event.set()
 
     def _update_session(self, session: MemberSession, group: Group | None) -> None:
         member = group.members.get(session.member_id) if group is not None else None
@@ -129,30 +129,33 @@ class GroupLeaderState:
             yield False
             return
         key = name, info.instance_id
-        group = self._current_state().groups.get(name)
+        group = self._get_coordinator_state().groups.get(name)
         holder = group.instances.get(info.instance_id) if group is not None else None
-        rivals = {holder: self.is_connected(name, holder), self._joining_by_instance.get(key): True}
+        rivals = {
+            holder: self.is_connected(name, holder),
+            self._joining_member_by_instance_id.get(key): True,
+        }
         held = any(
             there and rival is not None and rival != info.member_id
             for rival, there in rivals.items()
         )
-        self._joining_by_instance.setdefault(key, info.member_id)
+        self._joining_member_by_instance_id.setdefault(key, info.member_id)
         try:
             yield held
         finally:
-            if self._joining_by_instance.get(key) == info.member_id:
-                del self._joining_by_instance[key]
+            if self._joining_member_by_instance_id.get(key) == info.member_id:
+                del self._joining_member_by_instance_id[key]
 
     def open_session(self, name: GroupName, member_id: MemberId) -> MemberSession:
         """Create the session of a member that has joined. Raises GroupError(UNKNOWN_MEMBER)."""
-        group = self._current_state().groups.get(name)
+        group = self._get_coordinator_state().groups.get(name)
         member = group.members.get(member_id) if group is not None else None
         if member is None:
             raise member_removed_error(name, member_id)
         sessions = self._sessions.setdefault(name, {})
         before = sessions.get(member_id)
         if before is not None:
-            self.sessions_awaiting_offsets.get(name, {}).pop(before, None)
+            self.sessions_blocked_by_transactions.get(name, {}).pop(before, None)
             before.end(
                 StreamlogError(
                     Reason.STREAM_REPLACED,
@@ -170,7 +173,7 @@ class GroupLeaderState:
         if sessions is None or sessions.get(session.member_id) is not session:
             return
         del sessions[session.member_id]
-        self.sessions_awaiting_offsets.get(session.group, {}).pop(session, None)
+        self.sessions_blocked_by_transactions.get(session.group, {}).pop(session, None)
         if not sessions:
             del self._sessions[session.group]
 
@@ -182,7 +185,7 @@ class GroupLeaderState:
             session.handled_count = handled_count
             self._deadlines.record_progress(session.group, session.member_id, now_ms)
 
-    def record_poll(self, name: GroupName, member_id: MemberId) -> None:
+    def record_kafka_member_contact(self, name: GroupName, member_id: MemberId) -> None:
         """Renew a Kafka consumer's session, and also reset its no-progress timer.
 
         Kafka's consumers leave their group by themselves when they stall.
@@ -202,7 +205,7 @@ class GroupLeaderState:
                 session.end(reason)
         self._sessions.clear()
         self.classic_waiters.wake_all()
-        self.commits.fail_waiting()
+        self.commits.fail_queued_commits()
 
     # Queries for operators.
 
@@ -212,14 +215,14 @@ class GroupLeaderState:
 
     def records_in_progress(
         self, name: GroupName, member_id: MemberId
-    ) -> dict[HeldOffsetRange, int]:
+    ) -> dict[InProgressOffsetRange, int]:
         """Return the offset ranges that a connected member is working on, and for how many ms."""
         session = self._sessions.get(name, {}).get(member_id)
-        return {} if session is None else session.held_records.durations_ms()
+        return {} if session is None else session.records_in_progress.durations_ms()
 
     def findings(self, group: Group, bounds: AlarmThresholds) -> tuple[Finding, ...]:
         """Return the group's stalled members, unowned partitions and missing topics."""
-        return findings_of(group, self._deadlines, self._clock.monotonic_ms(), bounds)
+        return find_group_problems(group, self._deadlines, self._clock.monotonic_ms(), bounds)
 
     def stalled_members(self, bound_ms: float) -> list[StalledMember]:
         """Return the members that have made no progress for `bound_ms`, with the durations."""
@@ -241,20 +244,20 @@ class GroupLeaderState:
                 [partial(self._expire_member, command) for command in due], CONCURRENT_COMMANDS_MAX
             )
             next_ms = self._deadlines.next_deadline_ms()
-            self._deadline_moved.clear()
-            self._sleeps_until_ms = float("inf") if next_ms is None else next_ms
+            self._earlier_deadline_event.clear()
+            self._next_deadline_check_ms = float("inf") if next_ms is None else next_ms
             try:
                 now_ms = self._clock.monotonic_ms()
                 # A timer that fires a little early must not make this spin.
                 wait_s = None if next_ms is None else max(next_ms - now_ms, 1.0) / 1_000
                 async with asyncio.timeout(wait_s):
-                    await self._deadline_moved.wait()
+                    await self._earlier_deadline_event.wait()
             except TimeoutError:
                 pass
 
     async def _expire_member(self, command: ExpireMember) -> None:
         try:
-            response = await self._execute(command)
+            response = await self._execute_command(command)
         except (GroupError, ReplicationError, StreamlogError):
             return  # The expiry is retried while the member exists and this node leads.
         if isinstance(response, MemberExpiryResult) and response.expired:
@@ -272,11 +275,11 @@ class GroupLeaderState:
     def schedule_topic_refresh(self, name: GroupName) -> None:
         """Schedule matching this group's subscriptions against the cluster's current topics."""
         self._groups_to_refresh[name] = None
-        self._refresh_due.set()
+        self._topic_refresh_due.set()
 
     def on_topics_changed(self) -> None:
         """Schedule an update of the groups whose subscribed topics were created, deleted or grown."""
-        self._refresh_due.set()
+        self._topic_refresh_due.set()
 
     async def watch_topics(self) -> None:
         """Keep the groups' subscriptions matched to the cluster's topics, until cancelled.
@@ -285,12 +288,12 @@ class GroupLeaderState:
         """
         before: TopicCatalog | None = None
         while True:
-            self._refresh_due.clear()
-            catalog = self._catalogs.current()
+            self._topic_refresh_due.clear()
+            catalog = self._topic_catalog_cache.current()
             names = self._groups_to_refresh
             self._groups_to_refresh = {}
             if before is None or not have_same_topics(catalog, before):
-                concerned = groups_to_refresh(self._current_state(), catalog, before)
+                concerned = groups_to_refresh(self._get_coordinator_state(), catalog, before)
                 names.update(dict.fromkeys(concerned))
             before = catalog
             await gather_bounded(
@@ -301,14 +304,14 @@ class GroupLeaderState:
                 async with asyncio.timeout(
                     REFRESH_RETRY_MS / 1_000 if self._groups_to_refresh else None
                 ):
-                    await self._refresh_due.wait()
+                    await self._topic_refresh_due.wait()
             except TimeoutError:
                 pass
 
     async def _refresh_group_topics(self, name: GroupName) -> None:
-        command = TopicsChanged(name, self._catalogs.current(), self._clock.wall_ms())
+        command = TopicsChanged(name, self._topic_catalog_cache.current(), self._clock.wall_ms())
         try:
-            await self._execute(command)
+            await self._execute_command(command)
         except GroupError as error:
             if error.reason is GroupReason.STALE_CATALOG:
                 self._groups_to_refresh[name] = None

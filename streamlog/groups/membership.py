@@ -28,7 +28,7 @@ from streamlog.groups.codec import (
     partitions_from_proto,
 )
 from streamlog.groups.coordinator import GroupCoordinator
-from streamlog.groups.held import HeldOffsetRange
+from streamlog.groups.held import InProgressOffsetRange
 from streamlog.groups.sessions import MemberSession
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.shares import SharedLimit
@@ -53,20 +53,20 @@ class MembershipService:
     def __init__(
         self, coordinators: CoordinatorRouting[GroupCoordinator], counters: TrafficCounters
     ) -> None:
-        self._coordinators = coordinators
+        self._coordinator_routing = coordinators
         self._counters = counters
-        self._streams = SharedLimit(STREAMS_MAX)
+        self._stream_limit = SharedLimit(STREAMS_MAX)
 
     async def serve(self, stream: ServerStream) -> None:
         """Handle one stream until either side ends it."""
-        streams = self._streams
+        streams = self._stream_limit
         user = stream.call.principal.user
         if not streams.may_take(user):
             raise to_call_failed(
                 StreamlogError(
                     Reason.OVERLOADED,
                     f"this node serves {streams.used} of at most {STREAMS_MAX} members"
-                    + streams.explain_refusal(user),
+                    + streams.describe_user_share(user),
                     retry_after_ms=1_000,
                 )
             )
@@ -81,7 +81,7 @@ class MembershipService:
         join = await _receive_first_join(stream)
         if join is None:
             return
-        coordinators = self._coordinators.for_listener(stream.call.listener)
+        coordinators = self._coordinator_routing.for_listener(stream.call.listener)
         found = await coordinators.find_coordinator(join.group)
         info = member_info_from_proto(join, stream.call.peer)
         try:
@@ -125,8 +125,8 @@ class _MemberStream:
         session: MemberSession,
         stream: ServerStream,
     ) -> None:
-        self._coordinators = coordinators
-        self._coordination = found
+        self._coordinator_routing = coordinators
+        self._located_coordinator = found
         self._coordinator = found.coordinator
         self._session = session
         self._stream = stream
@@ -179,7 +179,7 @@ class _MemberStream:
 
     async def _handle_heartbeat(self, request: pb.MemberHeartbeat) -> None:
         held = (
-            HeldOffsetRange(e.topic_id, e.partition, e.start_offset, e.end_offset)
+            InProgressOffsetRange(e.topic_id, e.partition, e.start_offset, e.end_offset)
             for e in request.held
         )
         self._coordinator.report_records_in_progress(self._session, held)
@@ -232,7 +232,7 @@ class _MemberStream:
         self._reply(pb.MemberResponse(commit=answer))
 
     def _error_to_proto(self, error: GroupError | ReplicationError) -> Error:
-        return to_proto(self._coordinators.translate_error(self._coordination, error))
+        return to_proto(self._coordinator_routing.translate_error(self._located_coordinator, error))
 
     def _reply(self, response: pb.MemberResponse) -> None:
         self._session.reply(response.SerializeToString())
@@ -263,14 +263,18 @@ class _MemberStream:
                 await self._send(message)
             if session.is_finished:
                 if session.end_error is not None:
-                    raise self._coordinators.translate_error(self._coordination, session.end_error)
+                    raise self._coordinator_routing.translate_error(
+                        self._located_coordinator, session.end_error
+                    )
                 return
 
     def _encode_assignment(self) -> bytes:
         try:
             assignment, info = self._coordinator.assignment_to_send(self._session)
         except GroupError as error:
-            raise self._coordinators.translate_error(self._coordination, error) from error
+            raise self._coordinator_routing.translate_error(
+                self._located_coordinator, error
+            ) from error
         names = self._coordinator.topic_names(self._session.group)
         return pb.MemberResponse(
             assignment=assignment_to_proto(assignment, info, names)

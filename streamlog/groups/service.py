@@ -18,7 +18,7 @@ from replication.ports import Service, UnaryHandler
 from streamlog.cluster.view import ClusterView
 from streamlog.coordinators.routing import CoordinatorRouting
 from streamlog.groups.codec import (
-    description_to_proto,
+    group_details_to_proto,
     offsets_from_proto,
     offsets_to_proto,
     partitions_from_proto,
@@ -64,7 +64,7 @@ class GroupService(CallerBoundService):
         self.routing = CoordinatorRouting(
             groups, partitions, "group", lambda name: check_group_name(GroupName(name))
         )
-        self._membership = MembershipService(self.routing, counters)
+        self._membership_service = MembershipService(self.routing, counters)
 
     @property
     def _coordinators(self) -> CoordinatorRouting[GroupCoordinator]:
@@ -92,7 +92,7 @@ class GroupService(CallerBoundService):
                 "DeleteOffsets": unary(pb.DeleteOffsetsRequest, GroupService.delete_offsets),
                 "DeleteGroup": unary(pb.DeleteGroupRequest, GroupService.delete_group),
             },
-            streams={"Membership": handlers.stream(self._membership.serve)},
+            streams={"Membership": handlers.stream(self._membership_service.serve)},
         )
 
     async def find_coordinator(
@@ -177,7 +177,7 @@ class GroupService(CallerBoundService):
 
         async def describe(at: GroupCoordinator) -> pb.DescribeGroupResponse:
             group = await at.describe(name)
-            response = description_to_proto(group)
+            response = group_details_to_proto(group)
             seen = [each for each in response.offsets if self.permit.allows(each.topic_id)]
             del response.offsets[:]
             response.offsets.extend(seen)

@@ -14,7 +14,7 @@ from consumer_groups.coordinator.state import Member
 from consumer_groups.types import GroupName, MemberId
 from replication.errors import Overloaded
 from replication.wakeup import Wakeup
-from streamlog.groups.held import HeldRecordsTracker
+from streamlog.groups.held import InProgressRecordsTracker
 
 REPLIES_MAX: Final = 256
 
@@ -27,16 +27,16 @@ class MemberSession:
         self.member_id = member_id
         self.handled_count = -1
         """The highest progress count that the member has reported."""
-        self.held_records = HeldRecordsTracker()
+        self.records_in_progress = InProgressRecordsTracker()
         self.grants: set[tuple[int, int, int]] = set()
         """The topic id, partition and epoch of each grant that the member has received."""
         self.ended = False
         self.end_error: Exception | None = None
         """The error that ended the session, or None after a normal end."""
         self._last_seen_member: Member | None = None
-        self._assignment_due = False
+        self._must_send_assignment = False
         self._replies: list[bytes] = []
-        self._wake = Wakeup()
+        self._output_ready = Wakeup()
 
     def on_member_updated(self, member: Member) -> None:
         """Schedule sending the member its assignment, if its epoch or partitions have changed."""
@@ -52,8 +52,8 @@ class MemberSession:
 
     def mark_assignment_due(self) -> None:
         """Schedule sending the member its current assignment, and wake the stream's writer."""
-        self._assignment_due = True
-        self._wake.notify()
+        self._must_send_assignment = True
+        self._output_ready.notify()
 
     def reply(self, message: bytes) -> None:
         """Buffer a response for sending."""
@@ -61,24 +61,24 @@ class MemberSession:
             self.end(Overloaded("queue of answers to a member", REPLIES_MAX, REPLIES_MAX))
             return
         self._replies.append(message)
-        self._wake.notify()
+        self._output_ready.notify()
 
     def end(self, reason: Exception | None) -> None:
         """End the stream after the buffered responses are sent. Only the first reason is kept."""
         if not self.ended:
             self.ended = True
             self.end_error = reason
-            self._wake.notify()
+            self._output_ready.notify()
 
     async def wait_for_output(self) -> None:
         """Wait until there is an assignment or a response to send, or the session ends."""
-        if not (self._assignment_due or self._replies or self.ended):
-            await self._wake.wait()
+        if not (self._must_send_assignment or self._replies or self.ended):
+            await self._output_ready.wait()
 
     def take_assignment_due(self) -> bool:
         """Return whether the member's assignment must be sent now, and reset that flag."""
-        due = self._assignment_due
-        self._assignment_due = False
+        due = self._must_send_assignment
+        self._must_send_assignment = False
         return due and not self.ended
 
     @property

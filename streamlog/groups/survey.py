@@ -29,7 +29,7 @@ POSITIONS_MAX: Final = 20_000
 """The most committed offsets whose lag a node measures in one round."""
 
 
-class GroupPosition(NamedTuple):
+class GroupCommittedOffset(NamedTuple):
     """A group's committed offset in one partition."""
 
     group: GroupName
@@ -48,7 +48,7 @@ class GroupSurvey:
     """The members that exceed the no-progress alarm, with the duration in milliseconds."""
     unowned: dict[GroupName, dict[TopicPartition, float]] = field(default_factory=dict)
     """The partitions that exceed the unowned alarm, with the duration in milliseconds."""
-    positions: list[GroupPosition] = field(default_factory=list)
+    positions: list[GroupCommittedOffset] = field(default_factory=list)
     """Up to POSITIONS_MAX committed offsets."""
     positions_left_out: int = 0
     """The number of committed offsets that did not fit into `positions`."""
@@ -72,11 +72,11 @@ async def take_group_survey(coordinators: Sequence[GroupCoordinator]) -> GroupSu
                 await asyncio.sleep(0)
             survey.phases[group_phase(group)] += 1
             survey.members[name] = len(group.members)
-            _add_positions(survey, name, group)
+            _add_committed_offsets(survey, name, group)
     return survey
 
 
-def _add_positions(survey: GroupSurvey, name: GroupName, group: Group) -> None:
+def _add_committed_offsets(survey: GroupSurvey, name: GroupName, group: Group) -> None:
     if len(survey.positions) + group.commit_count > POSITIONS_MAX:
         survey.positions_left_out += group.commit_count
         return  # Whole groups, so that the sums of the others are right.
@@ -84,4 +84,4 @@ def _add_positions(survey: GroupSurvey, name: GroupName, group: Group) -> None:
         for number, commit in commits.items():
             if not commit.negative_offset:
                 partition = TopicPartition(topic_id, PartitionNumber(number))
-                survey.positions.append(GroupPosition(name, partition, commit.offset))
+                survey.positions.append(GroupCommittedOffset(name, partition, commit.offset))

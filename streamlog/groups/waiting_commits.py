@@ -67,7 +67,7 @@ class CommitBatcher:
             self._start_task(self._run_until_empty(), "offset commits")
         return answer
 
-    def fail_waiting(self) -> None:
+    def fail_queued_commits(self) -> None:
         """Fail the queued commits that were not submitted yet, with a not-leader error.
 
         They have had no effect.
@@ -100,7 +100,7 @@ class CommitBatcher:
         except (ReplicationError, StreamlogError) as error:
             errors = (error,) * len(taken)
             if isinstance(error, CommitTimedOut):
-                self.fail_waiting()  # Otherwise they would wait for a second timeout.
+                self.fail_queued_commits()  # Otherwise they would wait for a second timeout.
         finally:
             for (_, answer), refusal in zip(taken, errors, strict=True):
                 _complete_future(answer, refusal)

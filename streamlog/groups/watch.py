@@ -41,7 +41,7 @@ class PartitionLag:
 
 
 @dataclass(frozen=True, slots=True)
-class GroupTotals:
+class GroupSizeAndLag:
     """One consumer group's member count and its lag over all partitions."""
 
     group: GroupName
@@ -62,7 +62,7 @@ class GroupReport:
     members: int = 0
     members_stalled: int = 0
     partitions_unowned: int = 0
-    groups: tuple[GroupTotals, ...] = ()
+    groups: tuple[GroupSizeAndLag, ...] = ()
     """Up to GROUPS_SHOWN_MAX groups with the most lag."""
     partitions: tuple[PartitionLag, ...] = ()
     """Up to PARTITIONS_SHOWN_MAX partitions with the most lag."""
@@ -145,7 +145,7 @@ async def build_report(
         len(survey.stalled),
         sum(len(partitions) for partitions in survey.unowned.values()),
         tuple(
-            GroupTotals(group, survey.members[group], records[group], longest_ms[group])
+            GroupSizeAndLag(group, survey.members[group], records[group], longest_ms[group])
             for group in shown
         ),
         tuple(worst),

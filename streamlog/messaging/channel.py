@@ -76,7 +76,7 @@ class MessagingChannel:
         self.consumers: dict[ChannelConsumer, None] = {}
         self.unsettled: dict[int, tuple[bytes, _DeliveryOrigin]] = {}
         """The receipt and the origin of each unsettled delivery, by its delivery number."""
-        self.on_settled: dict[int, Callable[[], None]] = {}
+        self.settle_callbacks: dict[int, Callable[[], None]] = {}
         """For each locked delivery, the callback that releases its lock when it is settled."""
         self.is_closed = False
         self._prefetch = UNSETTLED_MAX
@@ -84,7 +84,7 @@ class MessagingChannel:
         self._unflushed_links: dict[QueueLink, None] = {}
 
     @property
-    def prefetch_room(self) -> int:
+    def remaining_prefetch(self) -> int:
         """The number of further messages that the channel's prefetch allows."""
         return self._prefetch - len(self.unsettled)
 
@@ -143,7 +143,7 @@ class MessagingChannel:
             self.remove_consumer(consumer)
             raise
         self.consumers[consumer] = None
-        core.consumer_shares.take(self.session.guard.user)
+        core.consumer_limit.take(self.session.guard.user)
         return consumer
 
     def _create_reply_queue(self, *, auto_ack: bool) -> CatalogQueue:
@@ -173,7 +173,7 @@ class MessagingChannel:
         """Remove a consumer at once, and requeue the messages that its client has not received yet."""
         if consumer in self.consumers:
             del self.consumers[consumer]
-            self._core.consumer_shares.release(self.session.guard.user)
+            self._core.consumer_limit.release(self.session.guard.user)
         consumer.link.unsubscribe(consumer)
         self._unflushed_links[consumer.link] = None
         while consumer.waiting_deliveries:
@@ -187,14 +187,14 @@ class MessagingChannel:
     def deliver_waiting(self, consumer: ChannelConsumer) -> None:
         """Give the adapter a consumer's waiting messages, as far as the channel's prefetch allows."""
         link = consumer.link
-        while consumer.waiting_deliveries and (consumer.auto_ack or self.prefetch_room > 0):
+        while consumer.waiting_deliveries and (consumer.auto_ack or self.remaining_prefetch > 0):
             try:
                 self._check_may_consume(link)
             except StreamlogError as error:
                 self.fail(error)
                 return
             if (
-                consumer.is_rewinding or not consumer.remaining_credit
+                consumer.is_awaiting_requeue or not consumer.remaining_credit
             ):  # The client cannot take these.
                 consumer.preserve_session_order()
                 link.settle(consumer.waiting_deliveries.pop(0).receipts[:], "unseen")
@@ -203,7 +203,7 @@ class MessagingChannel:
             count = (
                 consumer.remaining_credit
                 if consumer.auto_ack
-                else min(consumer.remaining_credit, self.prefetch_room)
+                else min(consumer.remaining_credit, self.remaining_prefetch)
             )
             receipts = delivery.receipts[:count]
             records = delivery.records[:count]
@@ -323,11 +323,11 @@ class MessagingChannel:
 
         One call for many deliveries is cheaper than a call for each.
         """
-        was_limited = self.prefetch_room < WINDOW_MESSAGES
-        if self.on_settled:
+        was_limited = self.remaining_prefetch < WINDOW_MESSAGES
+        if self.settle_callbacks:
             numbers = list(numbers)
-            for number in filter(self.on_settled.__contains__, numbers):
-                self.on_settled.pop(number)()
+            for number in filter(self.settle_callbacks.__contains__, numbers):
+                self.settle_callbacks.pop(number)()
         by_origin: dict[_DeliveryOrigin, list[bytes]] = {}
         for receipt, origin in map(self.unsettled.pop, numbers):
             by_origin.setdefault(origin, []).append(receipt)
@@ -345,14 +345,14 @@ class MessagingChannel:
         self, link: QueueLink, receipts: list[bytes], outcome: SettleOutcome
     ) -> None:
         usual = "requeued" if outcome == "returned" else outcome
-        link.settle(receipts, outcome if self.supports_returned(link) else usual)
+        link.settle(receipts, outcome if self.supports_returned_outcome(link) else usual)
         self._unflushed_links[link] = None
         if outcome != "rejected":  # The host counts rejections with the other dead messages.
             self._core.destinations.counters[usual] += len(receipts)
 
-    def supports_returned(self, link: QueueLink) -> bool:
+    def supports_returned_outcome(self, link: QueueLink) -> bool:
         """Return whether a queue supports the outcome "returned". If not, "requeued" is sent instead."""
-        return bool(link.options.retry_type) and self._core.view.has_version(
+        return bool(link.options.retry_type) and self._core.view.has_cluster_version(
             VERSION_WITH_DELAYED_RETRIES
         )
 
@@ -393,7 +393,7 @@ class MessagingChannel:
             self.close()
             self.listener.on_failed(error)
 
-    def check_timeouts(self, now_ms: float) -> None:
+    def check_ack_timeout(self, now_ms: float) -> None:
         """Close the channel if its oldest delivery has not been settled in time."""
         self._unflushed_links = {
             link: None for link in self._unflushed_links if link.has_unconfirmed

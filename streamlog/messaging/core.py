@@ -11,7 +11,7 @@ from replication.ports import Clock, Ports
 from replication.tasks import TaskOwner
 from streamlog.access.access import Access
 from streamlog.cluster.cluster import Cluster
-from streamlog.cluster.view import require_version
+from streamlog.cluster.view import require_cluster_version
 from streamlog.coordinators.internal_topic import InternalTopic
 from streamlog.messaging.catalog.leader import CatalogReplicas, log_failure
 from streamlog.messaging.catalog.mirror import CatalogMirror
@@ -130,7 +130,7 @@ class MessagingCore:
         self.stream_groups = queues.stream_groups
         self.count_scheduled = queues.schedule_service.count
         self.cancel_scheduled = queues.schedule_service.cancel
-        self.consumer_shares = SharedLimit(CONSUMERS_MAX)
+        self.consumer_limit = SharedLimit(CONSUMERS_MAX)
 
     async def current_topology(self) -> Topology:
         """Return an up-to-date copy of the messaging catalog. Raises StreamlogError.
@@ -146,4 +146,4 @@ class MessagingCore:
         `what` names the feature in the error.
         """
         assert self.view.state is not None
-        require_version(self.view, what, needed)
+        require_cluster_version(self.view, what, needed)

@@ -20,7 +20,7 @@ from streamlog.messaging.guard import (
     AccessGuard,
     binding_source_resource,
     check_bindable_topic,
-    check_owner,
+    check_owner_permission,
 )
 from streamlog.messaging.hosts.fences import delete_sealed_queue
 from streamlog.messaging.v1 import catalog_pb2 as catalog
@@ -118,7 +118,7 @@ class VirtualHostOperations:
         text = serialize_arguments(arguments)
         uses = [("declare", EXCHANGE, name)]
         if (alternate := exchange_options(type_, text).alternate_exchange) is not None:
-            uses += [("take from", EXCHANGE, name), _forwarding_access(EXCHANGE, alternate)]
+            uses += [("take from", EXCHANGE, name), _permission_to_forward(EXCHANGE, alternate)]
         await self._authorize(*uses)
         if not name or name not in names.BUILT_IN_EXCHANGES:
             _check_not_reserved(EXCHANGE, name)
@@ -132,7 +132,7 @@ class VirtualHostOperations:
             await self._fetch_counts(delays)  # This makes the host create the delay queue's topic.
         return is_new
 
-    async def check_exchange(self, name: str) -> None:
+    async def check_exchange_exists(self, name: str) -> None:
         """Raise UNKNOWN_EXCHANGE unless the exchange exists."""
         (await self._authorize(("look at", EXCHANGE, name))).require_exchange(self.vhost, name)
 
@@ -213,7 +213,7 @@ class VirtualHostOperations:
                     await mirror.execute(catalog.ACTION_DELETE, new)
                 raise
 
-        return await retrying(lambda: _retriable_if_deleted(attempt))
+        return await retrying(lambda: _make_deletion_retriable(attempt))
 
     async def count_queue(self, name: str) -> QueueCounts:
         """Return an existing queue's numbers of ready messages and of consumers.
@@ -359,7 +359,7 @@ class VirtualHostOperations:
         if origin == EXCHANGE:
             uses = [
                 ("take from", *binding_source_resource(source, key)),
-                _forwarding_access(kind, destination),
+                _permission_to_forward(kind, destination),
             ]
         topology = await self._authorize(*uses)
         for _, of, name in uses:
@@ -425,20 +425,20 @@ class VirtualHostOperations:
         """Make the caller the owner of a queue or binding whose owner has lost a permission in `uses`."""
         with suppress(StreamlogError):
             for each in uses:
-                check_owner(self.core.view, known, *each)
+                check_owner_permission(self.core.view, known, *each)
             return
         adopted = known._replace(owner=self.guard.user, owner_roles=self.guard.roles)
         await self.core.mirror.execute(catalog.ACTION_UPDATE, adopted)
         self.guard.record_change("Adopt", adopted)
 
 
-def _forwarding_access(kind: str, name: str) -> _Access:
+def _permission_to_forward(kind: str, name: str) -> _Access:
     """Return the permission that is needed to forward messages with any routing key to a destination."""
     is_by_key = (kind, name) == (EXCHANGE, names.TOPIC_EXCHANGE)
     return ("send to", BINDING_KEY, "#") if is_by_key else ("send to", kind, name)
 
 
-async def _retriable_if_deleted(attempt: Callable[[], Awaitable[QueueCounts]]) -> QueueCounts:
+async def _make_deletion_retriable(attempt: Callable[[], Awaitable[QueueCounts]]) -> QueueCounts:
     """Run an attempt to declare a queue, and turn a concurrent deletion into a retriable error."""
     try:
         return await attempt()

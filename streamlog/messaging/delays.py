@@ -16,7 +16,12 @@ from streamlog.cluster.view import ClusterView
 from streamlog.messaging.catalog.router import route_message, routing_keys_of
 from streamlog.messaging.catalog.topology import Topology
 from streamlog.messaging.destinations import DestinationWriters
-from streamlog.messaging.guard import ROUTING_KEY, check_destination, check_owner, check_owner_route
+from streamlog.messaging.guard import (
+    ROUTING_KEY,
+    check_destination,
+    check_forwarded_keys_allowed,
+    check_owner_permission,
+)
 from streamlog.messaging.writers import is_transient_refusal
 from streamlog.model.errors import StreamlogError
 from streamlog.model.messaging.entries import EXCHANGE, CatalogBinding, CatalogQueue
@@ -111,10 +116,10 @@ def _check_owner_may_send(
 ) -> None:
     if (start := message.exchange) == TOPIC_EXCHANGE:
         for key in routing_keys_of(message):
-            check_owner(view, queue, "send to", ROUTING_KEY, key)
+            check_owner_permission(view, queue, "send to", ROUTING_KEY, key)
     elif start:
-        check_owner(view, queue, "send to", EXCHANGE, start)
+        check_owner_permission(view, queue, "send to", EXCHANGE, start)
     else:
-        check_owner(view, queue, "send to", to.kind, to.destination)
-    check_owner_route(view, topology, queue, message, start)
+        check_owner_permission(view, queue, "send to", to.kind, to.destination)
+    check_forwarded_keys_allowed(view, topology, queue, message, start)
     check_destination(view, to)

@@ -16,7 +16,7 @@ from streamlog.cluster.cluster import Cluster
 from streamlog.messaging.catalog.mirror import CatalogMirror
 from streamlog.messaging.catalog.topology import unknown_queue_error
 from streamlog.messaging.hosts.storage import QueueStorage, native_queue_name
-from streamlog.messaging.hub.directory import hub_of
+from streamlog.messaging.hub.directory import hub_of_destination
 from streamlog.messaging.hub.hub_client import HubClients
 from streamlog.messaging.link import LinkServices, QueueLink
 from streamlog.messaging.link_transport import LinkTransport, LinkTransports
@@ -87,8 +87,8 @@ class DestinationWriters:
         random: Random,
         tasks: TaskOwner,
     ) -> None:
-        self._raft = raft
-        self._data = data
+        self._raft_host = raft
+        self._data_plane = data
         self._queues = queues
         self._mirror = mirror
         self._storage = storage
@@ -103,8 +103,8 @@ class DestinationWriters:
             cluster.view, sending, ProducerEpochs(cluster), self.ids, self._connect_to_host
         )
         self._links: dict[tuple[str, str, int], QueueLink] = {}
-        self._other_writers: dict[tuple[str, str, str], BatchWriter[Any]] = {}
-        self._stream_epochs = ProducerEpochs(cluster)
+        self._non_queue_writers: dict[tuple[str, str, str], BatchWriter[Any]] = {}
+        self._stream_producer_epochs = ProducerEpochs(cluster)
         self.unstored_bytes = SharedLimit(UNSTORED_BYTES_MAX)
         self.changes = ChangeSignal()
         self.last_refusal_ms: dict[tuple[str, ...], float] = {}
@@ -155,7 +155,7 @@ class DestinationWriters:
 
         self.unstored_bytes.take(user, size_bytes)
         if to.kind in HUB_KINDS:
-            self._hub_clients[hub_of(to)].publish(to, user, records, stored)
+            self._hub_clients[hub_of_destination(to)].publish(to, user, records, stored)
         else:
             self.writer_for(to).put(records, stored)
         return size_bytes
@@ -205,25 +205,25 @@ class DestinationWriters:
             return self.link_to(
                 queue or CatalogQueue(to.vhost, name, node=names.node_of_reply_queue(name))
             )
-        if (key := destination_key(to)) not in self._other_writers:
-            self._other_writers[key] = self._new_writer(to)
-        return self._other_writers[key]
+        if (key := destination_key(to)) not in self._non_queue_writers:
+            self._non_queue_writers[key] = self._new_writer(to)
+        return self._non_queue_writers[key]
 
     def stream_writer(self, stream: TopicStream) -> RedisStreamWriter:
         """Return the writer for a Redis stream.
 
         Use it before the next `await`, or it may be discarded.
         """
-        if (key := ("stream", "", stream.topic.name)) not in self._other_writers:
-            parts = self._link_services.sending, self._stream_epochs, self._clock
-            self._other_writers[key] = RedisStreamWriter(stream, *parts)
-        return cast(RedisStreamWriter, self._other_writers[key])
+        if (key := ("stream", "", stream.topic.name)) not in self._non_queue_writers:
+            parts = self._link_services.sending, self._stream_producer_epochs, self._clock
+            self._non_queue_writers[key] = RedisStreamWriter(stream, *parts)
+        return cast(RedisStreamWriter, self._non_queue_writers[key])
 
     def _new_writer(self, to: CatalogBinding) -> BatchWriter[bytes]:
         name = to.destination
         sending = self._link_services.sending
         if to.kind == TOPIC:
-            parts = self._queues, self._data.appender, self._link_services.epochs, self._clock
+            parts = self._queues, self._data_plane.appender, self._link_services.epochs, self._clock
             return TopicBatchWriter(name, sending, *parts)
         if to.kind == LIVE:
             return LiveWriter(to.vhost, sending, self._relay, self.counters)
@@ -235,8 +235,8 @@ class DestinationWriters:
         self.last_refusal_ms = {
             key: at_ms for key, at_ms in self.last_refusal_ms.items() if at_ms > since_ms
         }
-        self._other_writers = {
-            key: each for key, each in self._other_writers.items() if not each.is_idle
+        self._non_queue_writers = {
+            key: each for key, each in self._non_queue_writers.items() if not each.is_idle
         }
         for key in [key for key, each in self._links.items() if each.is_idle]:
             self._links.pop(key).end(StreamlogError(Reason.UNKNOWN_QUEUE, "the link was idle"))
@@ -248,10 +248,10 @@ class DestinationWriters:
             exists = known is not None and known.queue_id == queue.queue_id
         else:
             is_native = queue.name.startswith(names.NATIVE_PREFIX)
-            exists = is_native or queue.node in self._raft.live_nodes()
+            exists = is_native or queue.node in self._raft_host.live_nodes()
         if not exists:
             raise unknown_queue_error(queue.vhost, queue.name)
-        node_id = queue.node or self._data.leader_calls.leader_of(
+        node_id = queue.node or self._data_plane.leader_calls.leader_of(
             await self._storage.coordinator_partition(native_queue_name(queue))
         )
         if node_id is None:

@@ -64,7 +64,7 @@ class ImplicitDestinations:
 
     # Sending.
 
-    def is_ready(self, address: Address, *, is_delayed: bool = False) -> bool:
+    def is_ready_to_publish(self, address: Address, *, is_delayed: bool = False) -> bool:
         """Return whether a message may be published without calling `prepare` first."""
         is_missing = address.creates_queue and self._find_queue(address.key) is None
         return not is_missing and (self._has_delay_queue or not is_delayed)
@@ -105,7 +105,7 @@ class ImplicitDestinations:
             self._mirror.topology.require_queue(self._vhost, key)
 
     async def _create_if_missing(self, address: Address, arguments: Table | None) -> None:
-        if not self.is_ready(address):
+        if not self.is_ready_to_publish(address):
             if _UNSUPPORTED_ACTIVEMQ_NAME.search(address.key):
                 raise StreamlogError(
                     Reason.INVALID_REQUEST,
@@ -164,7 +164,7 @@ class ImplicitDestinations:
             if options.selector.strip():
                 why = f"selectors are supported only on topics, and {address.key!r} is a queue"
                 raise StreamlogError(Reason.INVALID_REQUEST, why)
-            if not self.is_ready(address):
+            if not self.is_ready_to_publish(address):
                 self._guard.check("take from", QUEUE, address.key)
             await self._create_if_missing(address, arguments)
             return await channel.consume(

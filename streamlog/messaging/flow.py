@@ -48,7 +48,7 @@ class FlowControl:
         """Return why `may_publish` is false, or "" if it is true."""
         if not self._core.mirror.is_current:
             return "this node cannot reach a majority of the cluster"
-        if not self._has_room():
+        if not self._is_below_unstored_limit():
             return "earlier messages are not stored yet; a disk may be full, or a queue unavailable"
         return (
             ""
@@ -62,7 +62,7 @@ class FlowControl:
         self.blocked_since_ms = self._core.clock.monotonic_ms()
         try:
             await self._guard.wait_for_quota(QuotaKind.PRODUCE)
-            await self._core.destinations.changes.wait_until(self._has_room)
+            await self._core.destinations.changes.wait_until(self._is_below_unstored_limit)
             await mirror.changes.wait_until(lambda: mirror.is_current)
         finally:
             self.blocked_since_ms = None
@@ -76,7 +76,7 @@ class FlowControl:
             self._last_progress_ms = self._core.clock.monotonic_ms()
         self.unstored_bytes += added_bytes
 
-    def _has_room(self) -> bool:
+    def _is_below_unstored_limit(self) -> bool:
         if (
             self.unstored_bytes
             and self._core.clock.monotonic_ms() > self._last_progress_ms + STALLED_MS
@@ -113,10 +113,10 @@ class FlowControl:
 
     def check_room_for_consumer(self) -> None:
         """Raise INVALID_REQUEST if the node has too many consumers."""
-        if not (consumers := self._core.consumer_shares).may_take(self._guard.user):
+        if not (consumers := self._core.consumer_limit).may_take(self._guard.user):
             why = f"the node has reached its limit of {consumers.limit:,} consumers"
             raise StreamlogError(
-                Reason.INVALID_REQUEST, why + consumers.explain_refusal(self._guard.user)
+                Reason.INVALID_REQUEST, why + consumers.describe_user_share(self._guard.user)
             )
 
     def close(self) -> None:

@@ -21,8 +21,8 @@ from streamlog.messaging.delays import send_due_messages
 from streamlog.messaging.destinations import DestinationWriters
 from streamlog.messaging.guard import (
     check_bindable_topic,
-    check_owner,
-    check_owner_route,
+    check_forwarded_keys_allowed,
+    check_owner_permission,
 )
 from streamlog.messaging.writers import is_transient_refusal
 from streamlog.model.errors import StreamlogError
@@ -67,22 +67,22 @@ class MessageForwarder:
         self.counters = destinations.counters
         self.queues_with_mqtt_keys: set[str] = set()
         """The stored names of the forwarding queues that lately had a key written as an MQTT topic."""
-        self._retries: dict[str, tuple[float, str]] = {}
+        self._retry_reasons: dict[str, tuple[float, str]] = {}
         """For each delay queue with messages that wait for a retry: until when, and why."""
 
     def why_retrying(self, stored_name: str) -> str:
         """Return the error for which a delay queue is retrying some of its messages, or "" if none."""
-        until_ms, why = self._retries.get(stored_name, (0, ""))
+        until_ms, why = self._retry_reasons.get(stored_name, (0, ""))
         return why if self._clock.monotonic_ms() < until_ms else ""
 
     def _record_retry(self, stored_name: str, error: StreamlogError, pause_ms: int) -> None:
-        if stored_name not in self._retries:
-            self._retries = {
-                name: e for name, e in self._retries.items() if self.why_retrying(name)
+        if stored_name not in self._retry_reasons:
+            self._retry_reasons = {
+                name: e for name, e in self._retry_reasons.items() if self.why_retrying(name)
             }
         until_ms = self._clock.monotonic_ms() + pause_ms + RETRY_S * 1_000
-        known_ms, _ = self._retries.get(stored_name, (0, ""))
-        self._retries[stored_name] = max(until_ms, known_ms), error.message
+        known_ms, _ = self._retry_reasons.get(stored_name, (0, ""))
+        self._retry_reasons[stored_name] = max(until_ms, known_ms), error.message
 
     async def forward(
         self,
@@ -182,11 +182,11 @@ class MessageForwarder:
         queue = topology.queues.get(queue.key, queue)  # The queue may have another owner by now.
         start = queue.forward_to or options.dead_letter_exchange or ""
         if queue.source_topic:
-            check_owner(self._view, queue, "take from", TOPIC, queue.source_topic)
+            check_owner_permission(self._view, queue, "take from", TOPIC, queue.source_topic)
         elif not queue.forward_to:
-            check_owner(self._view, queue, "take from", QUEUE, queue.name)
+            check_owner_permission(self._view, queue, "take from", QUEUE, queue.name)
         if start and (queue.source_topic or not queue.forward_to):
-            check_owner(self._view, queue, "send to", EXCHANGE, start)
+            check_owner_permission(self._view, queue, "send to", EXCHANGE, start)
         batches: dict[CatalogBinding, list[bytes]] = {}
         checked: dict[CatalogBinding, None] = {}
         for record, reason in letters:
@@ -199,7 +199,7 @@ class MessageForwarder:
                 now_ms = self._clock.wall_ms()
                 message, queues = make_dead_letter(message, queue.name, options, reason, now_ms)
             try:
-                check_owner_route(self._view, topology, queue, message, start)
+                check_forwarded_keys_allowed(self._view, topology, queue, message, start)
             except StreamlogError as error:
                 if not queue.source_topic:
                     raise
@@ -221,7 +221,7 @@ class MessageForwarder:
                 check_bindable_topic(to.destination)
             if to.kind == TOPIC or not to.source:
                 owned: CatalogQueue | CatalogBinding = to if to.source else queue
-                check_owner(self._view, owned, "send to", to.kind, to.destination)
+                check_owner_permission(self._view, owned, "send to", to.kind, to.destination)
         return batches
 
     def _detect_mqtt_style_key(self, queue: CatalogQueue, key: str) -> None:

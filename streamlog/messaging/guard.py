@@ -68,7 +68,7 @@ def required_permission(
     return MESSAGING_PERMISSIONS[f"{verb} a {kind}"], resource
 
 
-def check_owner(
+def check_owner_permission(
     view: ClusterView, entry: CatalogQueue | CatalogBinding, verb: str, kind: str, name: str
 ) -> None:
     """Raise PERMISSION_DENIED unless the user who owns a queue or binding still has a permission.
@@ -114,7 +114,7 @@ def binding_source_resource(exchange: str, key: str) -> tuple[str, str]:
     return (BINDING_KEY, key) if exchange == names.TOPIC_EXCHANGE else (EXCHANGE, exchange)
 
 
-def check_owner_key(
+def check_user_may_send_to_key(
     view: ClusterView, vhost: str, user: str, roles: Sequence[str], key: str
 ) -> None:
     """Raise PERMISSION_DENIED unless a user still exists and may send to a key of `amq.topic`."""
@@ -125,7 +125,7 @@ def check_owner_key(
     )
 
 
-def check_owner_route(
+def check_forwarded_keys_allowed(
     view: ClusterView, topology: Topology, queue: CatalogQueue, message: Envelope, start: str
 ) -> None:
     """Raise PERMISSION_DENIED if forwarding a message would bypass an ACL that denies an MQTT topic.
@@ -133,13 +133,13 @@ def check_owner_route(
     That is the case if the message passes through `amq.topic` with a routing key that is denied to the
     owner of the forwarding queue.
     """
-    if queue.owner and view.policy.denies_mqtt_topics:
+    if queue.owner and view.policy.has_mqtt_deny_acls:
         principals = view.policy.principals_of(queue.owner, queue.owner_roles)
         denied = _denied_keys(view.policy, principals, queue.vhost, message)
         if denied and passes_through_exchange(
             topology, queue.vhost, message, start, names.TOPIC_EXCHANGE
         ):
-            check_owner(view, queue, "send to", ROUTING_KEY, denied[0])
+            check_owner_permission(view, queue, "send to", ROUTING_KEY, denied[0])
 
 
 def _denied_keys(
@@ -181,7 +181,7 @@ def check_destination(view: ClusterView, to: CatalogBinding) -> None:
     """
     if to.kind == TOPIC:
         check_bindable_topic(to.destination)
-        check_owner(view, to, "send to", TOPIC, to.destination)
+        check_owner_permission(view, to, "send to", TOPIC, to.destination)
 
 
 class AccessGuard:
@@ -199,7 +199,7 @@ class AccessGuard:
         owner = owner_of(call) or Owner()
         self.user = owner.user
         self.roles = tuple(owner.given_roles)
-        self._policy_edition: object = None
+        self._cached_policy_token: object = None
         self._allowed_cache: set[tuple[str, str, str]] = set()
         self._may_use_all_keys: dict[str, bool] = {}
 
@@ -212,7 +212,7 @@ class AccessGuard:
         if not self.user:
             return
         if (
-            self._policy_edition is not self._view.policy.cache_token
+            self._cached_policy_token is not self._view.policy.identity_for_caches
             or len(self._allowed_cache) > CACHED_DECISIONS_MAX
         ):
             self._reset_cache()
@@ -227,7 +227,7 @@ class AccessGuard:
         """Check that the caller may "send to" or "take from" a routing key of `amq.topic`."""
         if not self.user:
             return
-        if self._policy_edition is not self._view.policy.cache_token:
+        if self._cached_policy_token is not self._view.policy.identity_for_caches:
             self._reset_cache()
         if verb not in self._may_use_all_keys:
             self._may_use_all_keys[verb] = self.is_allowed(verb, BINDING_KEY, "#")
@@ -247,7 +247,7 @@ class AccessGuard:
                 self.check_key("send to", key)
             return
         self.check("send to", EXCHANGE, start)
-        if (policy := self._view.policy).denies_mqtt_topics:
+        if (policy := self._view.policy).has_mqtt_deny_acls:
             principals = policy.principals_of(self.user, self.roles)
             denied = _denied_keys(policy, principals, self._vhost, message)
             if denied and passes_through_exchange(
@@ -271,7 +271,7 @@ class AccessGuard:
         return decision.allowed or not self.user
 
     def _reset_cache(self) -> None:
-        self._policy_edition = self._view.policy.cache_token
+        self._cached_policy_token = self._view.policy.identity_for_caches
         self._allowed_cache = set()
         self._may_use_all_keys = {}
 

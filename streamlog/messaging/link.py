@@ -90,9 +90,9 @@ class QueueLink(BatchWriter[bytes]):
         self.failure: StreamlogError | None = None
         """The error with which the link has ended permanently, or None."""
         self._loop = asyncio.get_running_loop()
-        self._changes = ChangeSignal()
+        self._change_signal = ChangeSignal()
         self._transport: LinkTransport | None = None
-        self._id = self._calls_in_progress = 0
+        self._link_id = self._calls_in_progress = 0
         self._is_attached = self._is_attaching = False
         self._why_detached = f"the node of queue {queue.name!r} does not answer"
         self._pending_calls: dict[int, asyncio.Future[pb.CarryResponse]] = {}
@@ -103,10 +103,10 @@ class QueueLink(BatchWriter[bytes]):
         The host may send these messages again.
         """
         self._pending_update: pb.Update | None = None
-        self._credit_due: dict[int, None] = {}
+        self._consumers_to_credit: dict[int, None] = {}
         self._unconfirmed_updates: list[pb.Update] = []
-        self._on_confirmed: dict[int, list[Callable[[], None]]] = {}
-        self._confirmed_settlements: dict[bytes, tuple[pb.Verdict, asyncio.Future[bool]]] = {}
+        self._callbacks_by_update: dict[int, list[Callable[[], None]]] = {}
+        self._awaited_settlements: dict[bytes, tuple[pb.Verdict, asyncio.Future[bool]]] = {}
 
     @property
     def is_idle(self) -> bool:
@@ -127,14 +127,14 @@ class QueueLink(BatchWriter[bytes]):
         """End the link permanently, and cancel its consumers."""
         self.failure = error
         self._detach(error)
-        self._resolve_settlements(list(self._confirmed_settlements), is_committed=False)
+        self._resolve_settlements(list(self._awaited_settlements), is_committed=False)
         self._unsettled_receipts.clear()
         self._unconfirmed_updates.clear()
-        self._on_confirmed.clear()
+        self._callbacks_by_update.clear()
         self._pending_update = None
         for each in list(self.consumers.values()):
             each.on_cancelled()
-        self._changes.notify()
+        self._change_signal.notify()
 
     # Calls.
 
@@ -153,7 +153,7 @@ class QueueLink(BatchWriter[bytes]):
 
     async def subscribe(self, subscriber: LinkConsumer) -> None:
         """Add a consumer without credit. Call `unsubscribe` even if this fails."""
-        while (await self.call(consume=subscriber.registration)).link != self._id:
+        while (await self.call(consume=subscriber.registration)).link != self._link_id:
             pass  # The link broke just after the answer.
         self.consumers[subscriber.registration.id] = subscriber
 
@@ -172,7 +172,7 @@ class QueueLink(BatchWriter[bytes]):
     @property
     def _can_deduplicate(self) -> bool:
         """Whether the queue's host recognizes a repeated batch, and reports how much of it is stored."""
-        return self.options.overflow == "drop-head" or self._services.view.has_version(
+        return self.options.overflow == "drop-head" or self._services.view.has_cluster_version(
             VERSION_WITH_COUNTED_REPEATS
         )
 
@@ -194,7 +194,7 @@ class QueueLink(BatchWriter[bytes]):
             batch.producer_id = stamp.producer_id
             batch.epoch = stamp.epoch
         if (may_refuse := self.options.overflow != "drop-head") and not batch.epoch:
-            batch.joined.extend(self._unsplittable_at)
+            batch.joined.extend(self._unsplittable_indexes)
 
         async def attempt() -> pb.CarryResponse:
             if batch.epoch and self._can_deduplicate:
@@ -216,7 +216,7 @@ class QueueLink(BatchWriter[bytes]):
     async def _attempt_call(self, request: pb.CarryRequest) -> pb.CarryResponse:
         if not self._is_attached:
             self._attach_soon()
-            await self._changes.wait_until(lambda: self._is_attached or self.failure, 1)
+            await self._change_signal.wait_until(lambda: self._is_attached or self.failure, 1)
             if not self._is_attached:
                 raise self.failure or leader_unavailable_error(self._why_detached)
         self._send_update()
@@ -230,7 +230,7 @@ class QueueLink(BatchWriter[bytes]):
         assert self._transport is not None
         if request.call:  # A host on this node may still have the earlier attempt.
             request = pb.CarryRequest.FromString(request.SerializeToString())
-        request.link, request.call = self._id, next(self._services.ids)
+        request.link, request.call = self._link_id, next(self._services.ids)
         answer = self._pending_calls[request.call] = self._loop.create_future()
         self._transport.send(request)
         try:
@@ -250,10 +250,10 @@ class QueueLink(BatchWriter[bytes]):
     def settle(self, receipts: Sequence[bytes], outcome: SettleOutcome) -> None:
         """Queue the acknowledgement, requeue or rejection of deliveries for the queue's host.
 
-        Deliveries that are already being settled through `settle_confirmed` are skipped.
+        Deliveries that are already being settled through `settle_with_confirmation` are skipped.
         """
-        if self._confirmed_settlements:
-            receipts = [each for each in receipts if each not in self._confirmed_settlements]
+        if self._awaited_settlements:
+            receipts = [each for each in receipts if each not in self._awaited_settlements]
         if self.failure is None:
             update = self._current_update()
             update.number = update.number or next(self._services.ids)
@@ -272,14 +272,14 @@ class QueueLink(BatchWriter[bytes]):
         for each in self.consumers.values():
             each.drop_duplicates(messages)
 
-    def settle_confirmed(self, settlement: pb.Verdict) -> asyncio.Future[bool]:
+    def settle_with_confirmation(self, settlement: pb.Verdict) -> asyncio.Future[bool]:
         """Settle one delivery, and return a future that says whether the settlement took effect.
 
         The result is False if the queue's host has already taken the message back.
         """
         answer = self._loop.create_future()
         if self.failure is None:
-            self._confirmed_settlements[settlement.receipt] = settlement, answer
+            self._awaited_settlements[settlement.receipt] = settlement, answer
             update = self._current_update()
             update.number = update.number or next(self._services.ids)
             update.verdicts.append(settlement)
@@ -288,10 +288,10 @@ class QueueLink(BatchWriter[bytes]):
         return answer
 
     def _resolve_settlements(self, receipts: Sequence[bytes], *, is_committed: bool) -> None:
-        """Complete the futures that `settle_confirmed` returned for these deliveries."""
-        for receipt in filter(self._confirmed_settlements.__contains__, receipts):
+        """Complete the futures that `settle_with_confirmation` returned for these deliveries."""
+        for receipt in filter(self._awaited_settlements.__contains__, receipts):
             self._unsettled_receipts.pop(receipt, None)
-            if not (answer := self._confirmed_settlements.pop(receipt)[1]).done():
+            if not (answer := self._awaited_settlements.pop(receipt)[1]).done():
                 answer.set_result(is_committed)
 
     def call_when_confirmed(self, call: Callable[[], None]) -> None:
@@ -302,12 +302,12 @@ class QueueLink(BatchWriter[bytes]):
         if self.failure is None:
             update = self._current_update()
             update.number = update.number or next(self._services.ids)
-            self._on_confirmed.setdefault(update.number, []).append(call)
+            self._callbacks_by_update.setdefault(update.number, []).append(call)
 
     def renew_credit(self, subscriber: LinkConsumer) -> None:
         """Include a consumer's current credit in the next update to the host."""
         if self.failure is None:
-            self._credit_due[subscriber.registration.id] = None
+            self._consumers_to_credit[subscriber.registration.id] = None
             self._current_update()
 
     def unsubscribe(self, subscriber: LinkConsumer) -> None:
@@ -333,10 +333,10 @@ class QueueLink(BatchWriter[bytes]):
             return
         if update.number:
             self._unconfirmed_updates.append(update)
-        credited = self._credit_due
-        self._credit_due = {}
+        credited = self._consumers_to_credit
+        self._consumers_to_credit = {}
         if self._transport is not None:
-            request = pb.CarryRequest(link=self._id, update=update)
+            request = pb.CarryRequest(link=self._link_id, update=update)
             subscribers = filter(None, map(self.consumers.get, credited))
             request.update.credits.extend([each.current_credit() for each in subscribers])
             self._transport.send(request)
@@ -375,7 +375,7 @@ class QueueLink(BatchWriter[bytes]):
             held=list(self._unsettled_receipts),
         )
         self._possibly_redelivered = set(self._unsettled_receipts)
-        if self._confirmed_settlements and not self._unconfirmed_updates:
+        if self._awaited_settlements and not self._unconfirmed_updates:
             self._unconfirmed_updates.append(pb.Update(number=next(self._services.ids)))
         for each in self._unconfirmed_updates:
             del each.verdicts[:]
@@ -384,24 +384,24 @@ class QueueLink(BatchWriter[bytes]):
         for (
             settlement,
             _,
-        ) in self._confirmed_settlements.values():  # A dead letter can outlast its update.
+        ) in self._awaited_settlements.values():  # A dead letter can outlast its update.
             self._unconfirmed_updates[0].verdicts.append(settlement)
-        self._transport, self._id = wire, next(self._services.ids)
-        wire.links[self._id] = self._on_response
-        wire.send(pb.CarryRequest(link=self._id, call=self._id, attach=attach))
+        self._transport, self._link_id = wire, next(self._services.ids)
+        wire.links[self._link_id] = self._on_response
+        wire.send(pb.CarryRequest(link=self._link_id, call=self._link_id, attach=attach))
         grants = [each.current_credit(is_new_link=True) for each in self.consumers.values()]
         for each in (*self._unconfirmed_updates, pb.Update(credits=grants)):
-            wire.send(pb.CarryRequest(link=self._id, update=each))
-        await self._changes.wait_until(lambda: self._is_attached or self._transport is None)
+            wire.send(pb.CarryRequest(link=self._link_id, update=each))
+        await self._change_signal.wait_until(lambda: self._is_attached or self._transport is None)
         if not self._is_attached:
             raise self.failure or leader_unavailable_error(self._why_detached)
 
     def _detach(self, error: StreamlogError) -> None:
         if self._transport is not None:
-            del self._transport.links[self._id]
-            self._transport.send(pb.CarryRequest(link=self._id))
+            del self._transport.links[self._link_id]
+            self._transport.send(pb.CarryRequest(link=self._link_id))
         self._transport = None
-        self._id = 0
+        self._link_id = 0
         self._is_attached = False
         self._why_detached = error.message
         calls = self._pending_calls
@@ -409,22 +409,22 @@ class QueueLink(BatchWriter[bytes]):
         for answer in calls.values():
             if not answer.done():
                 answer.set_result(pb.CarryResponse())
-        self._changes.notify()
+        self._change_signal.notify()
 
     def _on_response(self, response: pb.CarryResponse) -> None:
         while self._unconfirmed_updates and self._unconfirmed_updates[0].number <= response.settled:
-            for call in self._on_confirmed.pop(self._unconfirmed_updates.pop(0).number, ()):
+            for call in self._callbacks_by_update.pop(self._unconfirmed_updates.pop(0).number, ()):
                 call()
-        if self._confirmed_settlements:
+        if self._awaited_settlements:
             self._resolve_settlements(response.committed, is_committed=True)
             self._resolve_settlements(response.lost, is_committed=False)
         for delivery in response.deliveries:
             self._unsettled_receipts |= dict.fromkeys(delivery.receipts)
-        if response.call == self._id:
+        if response.call == self._link_id:
             self._is_attached, self.topics = True, response.topics[:]
             for each in filter(None, map(self.consumers.get, response.cancelled)):
                 each.on_cancelled()
-            self._changes.notify()
+            self._change_signal.notify()
         elif (answer := self._pending_calls.pop(response.call, None)) and not answer.done():
             answer.set_result(response)
         elif response.call or not response.HasField("error"):

@@ -36,9 +36,9 @@ class LockedSession:
         self.consumer = consumer
         self._clock = channel.session.core.clock
         self._duration_ms = consumer.link.options.lock_duration_ms
-        self._on_lost: Callable[[StreamlogError], None] | None = None
-        self._timer: asyncio.TimerHandle | None = None
-        self._end_ms = self._clock.monotonic_ms() + self._duration_ms
+        self._on_lock_lost: Callable[[StreamlogError], None] | None = None
+        self._expiry_timer: asyncio.TimerHandle | None = None
+        self._lock_end_ms = self._clock.monotonic_ms() + self._duration_ms
         self.id = ""
 
     @classmethod
@@ -80,13 +80,13 @@ class LockedSession:
         except BaseException:
             held.close()
             raise
-        held._on_lost = on_lost
+        held._on_lock_lost = on_lost
         held._restart_expiry_timer()
         return held
 
     @property
     def _remaining_ms(self) -> float:
-        return self._end_ms - self._clock.monotonic_ms()
+        return self._lock_end_ms - self._clock.monotonic_ms()
 
     @property
     def locked_until_ms(self) -> int:
@@ -97,7 +97,7 @@ class LockedSession:
         """Give the lock its full duration again. A lost lock raises SESSION_TAKEN_OVER."""
         end_ms = self._clock.monotonic_ms() + self._duration_ms
         await self._call_host(renew=True)
-        self._end_ms = max(self._end_ms, end_ms)
+        self._lock_end_ms = max(self._lock_end_ms, end_ms)
         self._restart_expiry_timer()
 
     async def get_state(self) -> bytes:
@@ -118,9 +118,9 @@ class LockedSession:
 
         By default, they return to the queue without counting as delivered.
         """
-        self._on_lost = None
-        if self._timer is not None:
-            self._timer.cancel()
+        self._on_lock_lost = None
+        if self._expiry_timer is not None:
+            self._expiry_timer.cancel()
         if self.consumer in self._channel.consumers:
             self._channel.remove_consumer(self.consumer)
             self._channel.settle(list(self._channel.unsettled), outcome)
@@ -140,14 +140,14 @@ class LockedSession:
         self._channel.session.guard.check("take from", QUEUE, self.consumer.link.queue.name)
 
     def _restart_expiry_timer(self) -> None:
-        if self._timer is not None:
-            self._timer.cancel()
-        self._timer = asyncio.get_running_loop().call_later(
+        if self._expiry_timer is not None:
+            self._expiry_timer.cancel()
+        self._expiry_timer = asyncio.get_running_loop().call_later(
             self._remaining_ms / 1_000, self._expire
         )
 
     def _expire(self) -> None:
-        if (on_lost := self._on_lost) and self.consumer in self._channel.consumers:
+        if (on_lost := self._on_lock_lost) and self.consumer in self._channel.consumers:
             self.close("requeued")
             on_lost(lock_lost_error())
 

@@ -59,7 +59,7 @@ class MessageLocks:
         receipt, origin = channel.unsettled[number]
         token = self._core.random.getrandbits(128).to_bytes(16)
         held = self._by_token[token] = _LockedDelivery(channel, number, origin.link, receipt)
-        channel.on_settled[number] = partial(self._unlock, token)
+        channel.settle_callbacks[number] = partial(self._unlock, token)
         return MessageLock(token, self._extend_lock(held, is_timed=is_timed))
 
     async def renew(self, tokens: Sequence[bytes]) -> list[int] | None:
@@ -107,7 +107,7 @@ class MessageLocks:
         elif headers:
             why = "the properties of a message can be modified only when it is dead-lettered"
             raise StreamlogError(Reason.INVALID_REQUEST, why)
-        committed = held.link.settle_confirmed(settlement)
+        committed = held.link.settle_with_confirmation(settlement)
         held.channel.settle([held.number], outcome)
         return committed
 

@@ -35,7 +35,7 @@ class MessagingRuntime:
         self.sessions = dict[int, MessagingSession]()
         self.is_stopping = False
         self._addresses: dict[str, list[str]] = {}
-        self._addresses_source: object = None
+        self._address_cache_metadata: object = None
         """The metadata from which `_addresses` was computed. It is cached because it is needed often."""
         core.mirror.watchers.append(self._on_catalog_change)
 
@@ -48,7 +48,7 @@ class MessagingRuntime:
         await self.core.session_replicas.start()
         self.core.tasks.start(self._join_catalog(), "follow the messaging catalog")
 
-    async def warn_of_stop(self, timeout_ms: int) -> None:
+    async def warn_clients_of_shutdown(self, timeout_ms: int) -> None:
         """Warn the clients whose protocol has a shutdown notification, and wait for them to leave."""
         self.is_stopping = True
         self._addresses = {}
@@ -98,8 +98,8 @@ class MessagingRuntime:
     def listener_addresses(self, listener: str) -> list[str]:
         """Return the nodes' addresses for a listener's name. A stopping node leaves out its own."""
         view = self.core.view
-        if self._addresses_source is not view.state:
-            self._addresses_source = view.state
+        if self._address_cache_metadata is not view.state:
+            self._address_cache_metadata = view.state
             self._addresses = {}
         if listener not in self._addresses:
             leaving = self.core.mirror.caller.node if self.is_stopping else None
@@ -115,11 +115,12 @@ class MessagingRuntime:
         self.core.mirror.caller.member = self.core.random.getrandbits(63) + 1
         self.core.tasks.start(self.core.hosts.run(), "hosts of queues")
         self.core.tasks.start(
-            run_periodically(self._clean_up, lambda: CLEANUP_INTERVAL_MS), "idle links and timeouts"
+            run_periodically(self._run_periodic_checks, lambda: CLEANUP_INTERVAL_MS),
+            "idle links and timeouts",
         )
         await self.core.mirror.follow_leader(topic.topic_id)
 
-    async def _clean_up(self) -> None:
+    async def _run_periodic_checks(self) -> None:
         """Do the periodic checks of the messaging core.
 
         Close channels with overdue acknowledgements, drop idle writers, disconnect Redis and NATS
@@ -127,9 +128,9 @@ class MessagingRuntime:
         """
         now_ms = self.core.clock.monotonic_ms()
         for channel in [each for session in self.sessions.values() for each in session.channels]:
-            channel.check_timeouts(now_ms)
+            channel.check_ack_timeout(now_ms)
         self.core.destinations.discard_idle()
-        self.core.relay.check_contact()
+        self.core.relay.close_subscribers_if_cut_off()
         await self.core.end_lost_transactions()
 
     def _on_catalog_change(self, old: CatalogEntry | None, new: CatalogEntry | None) -> None:
@@ -145,7 +146,7 @@ class MessagingRuntime:
                 session.end(deleted)
         elif isinstance(old, CatalogQueue) and (owner := self.sessions.get(old.session)):
             host = self.core.hosts.running.get(old.stored_name)  # A wanted deletion seals it.
-            if host and host.has_ended and not host.is_sealed:
+            if host and host.has_ended and not host.is_being_deleted:
                 owner.end(
                     leader_unavailable_error(
                         "this node was cut off, and has lost its exclusive queues"

@@ -63,7 +63,7 @@ class ChannelPublisher:
         self.confirm = confirm
         self._flow = flow
         self._loop = asyncio.get_running_loop()
-        self.published_count = self._unstored_batches = self._body_bytes = 0
+        self.published_count = self._unstored_batch_count = self._last_body_bytes = 0
         self.outbox: PublishOutbox | None = None
         """The outbox for messages to MQTT subscribers, if the publisher is itself an MQTT connection."""
         self.reply_queue = ""
@@ -83,12 +83,12 @@ class ChannelPublisher:
         """
         routing_inputs = (
             self._core.mirror.version,
-            self._core.view.policy.cache_token,
+            self._core.view.policy.identity_for_caches,
             self.reply_queue,
         )
         if message is not self._last_envelope or routing_inputs != self._routing_inputs:
             self._last_destinations, self._prepared_envelope = (
-                self.route_checked(message),
+                self.authorize_and_route(message),
                 self.prepare_envelope(message),
             )
             self._last_envelope = message
@@ -107,10 +107,10 @@ class ChannelPublisher:
             batch = self._open_batch = _PublishBatch(
                 self.published_count + 1, self._last_destinations
             )
-            self._unstored_batches += 1
+            self._unstored_batch_count += 1
         batch.records.append(data := self._prepared_envelope.serialize_record(body))
         batch.size_bytes += len(data)
-        self._body_bytes = len(body)
+        self._last_body_bytes = len(body)
         self.published_count += 1
         return bool(self._last_destinations)
 
@@ -123,7 +123,7 @@ class ChannelPublisher:
         """
         destinations = self._core.destinations
         guard = self._session.guard
-        routes = self.route_checked(message)
+        routes = self.authorize_and_route(message)
         first = [to for to in routes if destination_key(to) in destinations.last_refusal_ms]
         if not first or (len(routes) == 1 and routes[0].kind != RETAINED):
             return self.publish(message, body)
@@ -143,7 +143,7 @@ class ChannelPublisher:
             if refusals := await storing:
                 raise refusals[0]
         self.published_count = self.published_count + 1
-        self._unstored_batches = self._unstored_batches + 1
+        self._unstored_batch_count = self._unstored_batch_count + 1
         self._open_batch = _PublishBatch(
             self.published_count, [to for to in routes if to not in first], records
         )
@@ -160,7 +160,7 @@ class ChannelPublisher:
         size_bytes = 0
         unroutable = 0
         for count, (message, body) in enumerate(messages, 1):
-            routes = self.route_checked(message)
+            routes = self.authorize_and_route(message)
             data = self.prepare_envelope(message).serialize_record(body)
             size_bytes += len(data)
             if not routes:
@@ -176,7 +176,7 @@ class ChannelPublisher:
         destinations.counters.update(published=len(messages), unroutable=unroutable)
         guard.charge_quota(QuotaKind.PRODUCE, size_bytes)
         self.published_count = self.published_count + 1
-        self._unstored_batches = self._unstored_batches + 1
+        self._unstored_batch_count = self._unstored_batch_count + 1
         batch = _PublishBatch(self.published_count, [], [b""], unanswered=len(shares) + 1)
 
         def done(refusals: Refusals) -> None:
@@ -190,14 +190,14 @@ class ChannelPublisher:
 
     async def wait_until_stored(self) -> None:
         """Wait until all messages so far are confirmed or refused."""
-        await self._core.destinations.changes.wait_until(lambda: not self._unstored_batches)
+        await self._core.destinations.changes.wait_until(lambda: not self._unstored_batch_count)
 
     def check(self, message: Envelope) -> None:
         """Raise the StreamlogError that `publish` would raise, without sending anything."""
-        self.route_checked(message)
+        self.authorize_and_route(message)
         self.prepare_envelope(message)
 
-    def route_checked(self, message: Envelope) -> list[CatalogBinding]:
+    def authorize_and_route(self, message: Envelope) -> list[CatalogBinding]:
         """Return a message's destinations. Raises StreamlogError unless the client may publish it."""
         topology = self._core.mirror.topology
         vhost = self._session.vhost
@@ -244,7 +244,7 @@ class ChannelPublisher:
         if batch is None:
             return
         if (
-            len(batch.records[-1]) - self._body_bytes > CACHED_ENVELOPE_BYTES_MAX
+            len(batch.records[-1]) - self._last_body_bytes > CACHED_ENVELOPE_BYTES_MAX
             or len(self._last_destinations) > ROUTED_COPIES_PER_YIELD
             or self._last_envelope
             is not self._prepared_envelope  # The record lacks the header BCC.
@@ -289,7 +289,7 @@ class ChannelPublisher:
         batch.unanswered -= 1
         if batch.unanswered:
             return
-        self._unstored_batches -= 1
+        self._unstored_batch_count -= 1
         self._flow.add_unstored_bytes(-batch.size_bytes)
         first = batch.first_number
         for error, indexes in groupby(range(len(batch.records)), batch.refusals.get):

@@ -46,7 +46,7 @@ class MessageScheduler:
         self._guard = session.guard
         self._vhost = session.vhost
         self._flow = flow
-        self._endpoints = ImplicitDestinations(session)
+        self._implicit_destinations = ImplicitDestinations(session)
         self._publisher = ChannelPublisher(session, flow, lambda *_: None)
         self._delay_queue = names.delay_queue_name(self._guard.user)
 
@@ -58,7 +58,7 @@ class MessageScheduler:
         _check_count(len(messages))
         addresses = [Address(each.exchange, each.routing_key) for each, _ in messages]
         for address in dict.fromkeys(addresses):
-            await self._endpoints.prepare(address, is_delayed=True)
+            await self._implicit_destinations.prepare(address, is_delayed=True)
         await self._flow.wait_until_may_publish()
         numbers = [
             1 << _NUMBER_BITS | self._core.random.getrandbits(_NUMBER_BITS) for _ in messages
@@ -82,7 +82,7 @@ class MessageScheduler:
         return numbers
 
     def _scheduled_record(self, id_: str, message: Envelope, body: bytes) -> bytes:
-        self._publisher.route_checked(message)
+        self._publisher.authorize_and_route(message)
         delay = {"delay_ms": max(1, message.properties.get("delay_ms", 0))}
         message = self._publisher.prepare_envelope(
             replace(message, properties=message.properties | delay)
@@ -96,7 +96,7 @@ class MessageScheduler:
         to the address. A repeated call gives the same result for five minutes.
         """
         _check_count(len(numbers))
-        await self._endpoints.prepare(address._replace(creates_queue=False))
+        await self._implicit_destinations.prepare(address._replace(creates_queue=False))
         queues = [
             name
             for vhost, name in self._core.mirror.topology.queues

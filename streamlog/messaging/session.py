@@ -172,7 +172,7 @@ class MessagingSession(VirtualHostOperations):
         self.live_subscriber: LiveSubscriber | None = None
         self.on_stopping: Callable[[], None] | None = None
         """A callback that warns the client when the node begins to stop, so that it can move."""
-        self._sessions = sessions
+        self._node_sessions = sessions
         self.flow = FlowControl(core, self.guard, self._refresh_credit)
         self.locks = MessageLocks(core, self.guard)
         self.streams = RedisStreams(core, vhost, self.guard, self.flow)
@@ -222,7 +222,7 @@ class MessagingSession(VirtualHostOperations):
     def close(self) -> None:
         """Close the channels, send the will, and delete the exclusive queues. This may be repeated."""
         self._lists = self.on_stopping = None
-        if self._sessions.pop(self.id, None) is None:
+        if self._node_sessions.pop(self.id, None) is None:
             return
         self.flow.close()
         if self.live_subscriber is not None:
@@ -253,7 +253,7 @@ class MessagingSession(VirtualHostOperations):
 
     def end(self, error: StreamlogError) -> None:
         """Close the session from the server's side, and report the error to the protocol adapter."""
-        if self.id in self._sessions:
+        if self.id in self._node_sessions:
             self.close()
             self._on_end(error)
 

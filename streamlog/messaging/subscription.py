@@ -69,7 +69,7 @@ class _ConsumerChannel(Protocol):
     listener: ChannelListener
 
     @property
-    def prefetch_room(self) -> int: ...
+    def remaining_prefetch(self) -> int: ...
 
     def deliver_waiting(self, consumer: ChannelConsumer) -> None: ...
 
@@ -96,10 +96,10 @@ class ChannelConsumer:
         self.prefetch = self.unsettled_count = self._received = self._received_bytes = 0
         self.timeout_ms = link.options.consumer_timeout_ms
         self.is_running = False
-        self._is_paused = self.is_rewinding = False
+        self._is_paused = self.is_awaiting_requeue = False
         self.remaining_credit = UNLIMITED
         """How many more messages the client has asked for, in a protocol with credit such as AMQP 1.0."""
-        self._window_used = 0.0
+        self._window_fraction_used = 0.0
         """The fraction of the window that was used since credit was last sent to the host."""
         self.positions: Sequence[QueuePosition] = ()
         """During `ChannelListener.deliver`, the position of each record, if the consumer asked for them."""
@@ -138,11 +138,11 @@ class ChannelConsumer:
         """
 
         def resume() -> None:
-            self.is_rewinding = False
+            self.is_awaiting_requeue = False
             self.link.renew_credit(self)
 
-        if self.registration.session_token and not self.is_rewinding:
-            self.is_rewinding = True
+        if self.registration.session_token and not self.is_awaiting_requeue:
+            self.is_awaiting_requeue = True
             self.link.renew_credit(self)
             self.link.call_when_confirmed(resume)
 
@@ -162,12 +162,14 @@ class ChannelConsumer:
             self._received = self._received_bytes = 0
         room = min(WINDOW_MESSAGES, self.remaining_credit)
         channel = self._channel
-        self._window_used = 0
+        self._window_fraction_used = 0
         if not self.auto_ack:
             room = min(
-                room, channel.prefetch_room, (self.prefetch or UNSETTLED_MAX) - self.unsettled_count
+                room,
+                channel.remaining_prefetch,
+                (self.prefetch or UNSETTLED_MAX) - self.unsettled_count,
             )
-        is_held_up = self.waiting_deliveries or self._is_paused or self.is_rewinding
+        is_held_up = self.waiting_deliveries or self._is_paused or self.is_awaiting_requeue
         if is_held_up or not (self.is_running and channel.flow.may_receive()):
             room = 0
         return pb.Credit(
@@ -185,11 +187,11 @@ class ChannelConsumer:
         self._channel.session.guard.charge_quota(QuotaKind.FETCH, delivery.size_bytes)
         self.waiting_deliveries.append(delivery)
         self._channel.deliver_waiting(self)
-        self._window_used += max(
+        self._window_fraction_used += max(
             len(delivery.receipts) / WINDOW_MESSAGES, delivery.size_bytes / WINDOW_BYTES
         )
         if (
-            self._window_used >= 1 / 2
+            self._window_fraction_used >= 1 / 2
             or self.waiting_deliveries
             or not self._channel.flow.may_receive()
         ):

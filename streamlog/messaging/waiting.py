@@ -24,21 +24,21 @@ ResultT = TypeVar("ResultT")
 class ChangeSignal:
     """Wakes each waiting task when its own condition has become true."""
 
-    __slots__ = ("_is_due", "_waiting")
+    __slots__ = ("_is_notify_scheduled", "_waiting")
 
     def __init__(self) -> None:
         self._waiting: dict[asyncio.Future[None], Callable[[], object]] = {}
-        self._is_due = False
+        self._is_notify_scheduled = False
 
     def notify_soon(self) -> None:
         """Check the conditions once after this turn of the event loop, however often this is called."""
-        if self._waiting and not self._is_due:
-            self._is_due = True
+        if self._waiting and not self._is_notify_scheduled:
+            self._is_notify_scheduled = True
             next(iter(self._waiting)).get_loop().call_soon(self.notify)
 
     def notify(self) -> None:
         """Check the condition of each waiting task, and wake the tasks whose condition is true."""
-        self._is_due = False
+        self._is_notify_scheduled = False
         for woken, is_met in self._waiting.items():
             if not woken.done() and is_met():
                 woken.set_result(None)

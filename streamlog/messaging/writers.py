@@ -128,20 +128,20 @@ class WriterStartLimiter:
 
     def __init__(self, tasks: TaskOwner) -> None:
         self._tasks = tasks
-        self._starting = 0
+        self._starting_count = 0
         self._waiting: deque[Callable[[], Coroutine[Any, Any, None]]] = deque()
 
     def start(self, send: Callable[[], Coroutine[Any, Any, None]]) -> None:
         """Run a writer's `send` as a task, now or in a later turn. It must first call `on_started`."""
-        if self._starting < STARTS_PER_TURN:
-            self._starting += 1
+        if self._starting_count < STARTS_PER_TURN:
+            self._starting_count += 1
             self._tasks.start(send(), "store messages")
         else:
             self._waiting.append(send)
 
     def on_started(self) -> None:
         """Report that a writer's task is running, so that the next waiting writer may be started."""
-        self._starting -= 1
+        self._starting_count -= 1
         if self._waiting:
             self.start(self._waiting.popleft())
 
@@ -161,11 +161,11 @@ class BatchWriter(ABC, Generic[SizedT]):
     """
 
     def __init__(self, sending: WriterResources) -> None:
-        (self._tasks, self._memory, self._start_limiter), self._is_sending = sending, False
+        (self._tasks, self._memory_budget, self._start_limiter), self._is_sending = sending, False
         self._waiting_batches: list[tuple[Sequence[SizedT], Callable[[Refusals], None]]] = []
-        self._unsplittable_at: list[int] = []
+        self._unsplittable_indexes: list[int] = []
         """The indexes before which the batch in flight must not be split, because of an `AtomicBatch`."""
-        self.stored_after_callback = 0
+        self.later_records_stored = 0
         """During a call of `done`, how many later records of the same batch the queue has stored."""
 
     @property
@@ -201,27 +201,27 @@ class BatchWriter(ABC, Generic[SizedT]):
             batch = list[SizedT]()
             waiting = []
             size_bytes = 0
-            self._unsplittable_at = []
+            self._unsplittable_indexes = []
             for records, done in self._waiting_batches:
                 if len(batch) >= BATCH_RECORDS or size_bytes >= BATCH_BYTES:
                     break
                 indexes = range(len(batch), len(batch) + len(records))
                 waiting.append((indexes, done))
                 if isinstance(records, AtomicBatch):
-                    self._unsplittable_at += indexes[1:]
+                    self._unsplittable_indexes += indexes[1:]
                 batch += records
                 size_bytes += sum(map(len, records))
             del self._waiting_batches[: len(waiting)]
             if is_large := size_bytes > SMALL_BATCH_BYTES:
-                await self._memory.take(size_bytes)
+                await self._memory_budget.take(size_bytes)
             try:
                 refusals = await self._store_batch(batch)
             except StreamlogError as error:
                 refusals = dict.fromkeys(range(len(batch)), error)
             if is_large:
-                self._memory.give_back(size_bytes)
+                self._memory_budget.give_back(size_bytes)
             for places, done in waiting:
-                self.stored_after_callback = max(0, len(batch) - len(refusals) - places.stop)
+                self.later_records_stored = max(0, len(batch) - len(refusals) - places.stop)
                 done(refusals and {i - places.start: refusals[i] for i in places if i in refusals})
         self._is_sending = False
 
@@ -239,10 +239,10 @@ class TopicBatchWriter(BatchWriter[bytes]):
         clock: Clock,
     ) -> None:
         super().__init__(sending)
-        self._name = name
+        self._topic_name = name
         self._topic_access = queues.topic_access
         self._appender = appender
-        self._epochs = epochs
+        self._producer_epochs = epochs
         self._clock = clock
         self._batch_count = 0
 
@@ -259,17 +259,22 @@ class TopicBatchWriter(BatchWriter[bytes]):
             return dict.fromkeys(range(len(records)), error)
 
     async def _require_topic(self) -> Topic:
-        await require_topics(self._topic_access.view, [self._name])
-        topic = self._topic_access.view.topic(self._name)
+        await require_topics(self._topic_access.view, [self._topic_name])
+        topic = self._topic_access.view.topic(self._topic_name)
         assert topic is not None
         return topic
 
     async def _store_batch(self, records: list[bytes], stamp: BatchStamp | None = None) -> Refusals:
         topic = await self._require_topic()
-        producer_id, epoch, count = stamp or (*await self._epochs.allocate(), len(topic.partitions))
+        producer_id, epoch, count = stamp or (
+            *await self._producer_epochs.allocate(),
+            len(topic.partitions),
+        )
         if count > len(topic.partitions):  # This node's metadata lags, or the topic was recreated.
             topic = (
-                await retrying(self._epochs.cluster.operations.current_metadata, None)
+                await retrying(
+                    self._producer_epochs.cluster.operations.fetch_current_metadata, None
+                )
             ).topics.get(topic.topic_id, topic)
             count = min(count, len(topic.partitions))
         parsed = list(map(Record.FromString, records))

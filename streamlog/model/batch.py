@@ -524,7 +524,7 @@ def read_size_and_positions(buffer: bytes, at: int) -> tuple[int, int, int]:
     return (length, *_raft_positions(base, end, flags, slot)) if slot else (length, base, end)
 
 
-def drop_offsetless_frames(frames: bytes, slot_bits: int) -> bytes:
+def drop_frames_without_offsets(frames: bytes, slot_bits: int) -> bytes:
     """Return concatenated stored batches without the Raft control entries that take no offset.
 
     The bytes are copied only if there is such an entry, which is rare.

@@ -14,7 +14,7 @@ _RECOGNIZABLE_KEY_BYTES_MIN: Final = 6
 """The shortest key that is searched for inside a reference. A key such as 12 may occur by chance."""
 
 
-def reference_problem(reference: str, keys: Sequence[bytes]) -> str | None:
+def why_reference_is_invalid(reference: str, keys: Sequence[bytes]) -> str | None:
     """Return why the user's `reference` text for an erasure is invalid, or None if it is valid.
 
     The reference appears in the erasure's report, so it must be one short line that reveals none of the
@@ -32,7 +32,7 @@ def reference_problem(reference: str, keys: Sequence[bytes]) -> str | None:
     return None
 
 
-def keys_problem(keys: Sequence[bytes]) -> str | None:
+def why_keys_are_invalid(keys: Sequence[bytes]) -> str | None:
     """Return why one erasure cannot take these record keys, or None. The text never quotes a key.
 
     There must be at least one key, and their number and total size are limited.

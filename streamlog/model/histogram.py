@@ -41,7 +41,7 @@ class Histogram:
         """The number of values that were added."""
         return sum(self.counts)
 
-    def cumulative(self) -> list[tuple[float, int]]:
+    def cumulative_counts(self) -> list[tuple[float, int]]:
         """Return each bound with the number of values at or below it. The last bound is infinite."""
         result: list[tuple[float, int]] = []
         seen = 0

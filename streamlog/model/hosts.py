@@ -32,7 +32,7 @@ def is_loopback(host: str) -> bool:
         return False
 
 
-def is_known_host(header: str, names: Container[str] = ()) -> bool:
+def is_allowed_host_header(header: str, names: Container[str] = ()) -> bool:
     """Return whether an HTTP `Host` is an IP address, localhost or one of these lower-case names."""
     host = header.lower()
     name, colon, port = host.rpartition(":")
@@ -44,7 +44,7 @@ def is_known_host(header: str, names: Container[str] = ()) -> bool:
     return True
 
 
-def is_unspecified(host: str) -> bool:
+def is_wildcard_address(host: str) -> bool:
     """Return whether the host is a wildcard address, such as 0.0.0.0."""
     try:
         return ipaddress.ip_address(host).is_unspecified

@@ -16,7 +16,7 @@ _COMMON_MISTAKES: Final = (
 )
 
 
-def json_advice(rest: str) -> str:
+def hint_for_json_mistake(rest: str) -> str:
     """Return a hint about a common JSON mistake, to append to an error message, or "" if none fits.
 
     The hint begins with "; ". `rest` is the text from the position at which the parser stopped.
@@ -26,4 +26,4 @@ def json_advice(rest: str) -> str:
 
 def describe_json_error(error: json.JSONDecodeError) -> str:
     """Return the parser's message, with advice if the cause is a common one."""
-    return f"{error}{json_advice(error.doc[error.pos : error.pos + 80])}"
+    return f"{error}{hint_for_json_mistake(error.doc[error.pos : error.pos + 80])}"

@@ -42,7 +42,9 @@ def decompress(payload: bytes, codec: int, bytes_max: int = RECORDS_BYTES_MAX) -
         CODEC_LZ4: _decompress_lz4,
         CODEC_ZSTD: _decompress_zstd,
     }
-    _require(codec in readers, f"codec is {codec}, allowed are {CODEC_NONE} to {CODEC_LZ4}")
+    _require_well_formed(
+        codec in readers, f"codec is {codec}, allowed are {CODEC_NONE} to {CODEC_LZ4}"
+    )
     try:
         return readers[codec](payload, bytes_max)
     except (zlib.error, zstandard.ZstdError, cramjam.DecompressionError) as error:
@@ -55,7 +57,9 @@ def _decompress_gzip(payload: bytes, bytes_max: int) -> bytes:
     stream = zlib.decompressobj(16 + zlib.MAX_WBITS)
     plain = stream.decompress(payload, bytes_max + 1)
     _check_size(len(plain), bytes_max)
-    _require(stream.eof and not stream.unused_data, "the records are not one whole gzip member")
+    _require_well_formed(
+        stream.eof and not stream.unused_data, "the records are not one whole gzip member"
+    )
     return plain
 
 
@@ -66,10 +70,10 @@ def _decompress_snappy(payload: bytes, bytes_max: int) -> bytes:
     if payload.startswith(_XERIAL_HEADER):
         blocks = []
         at = len(_XERIAL_HEADER)
-        for _ in _limited_block_range(bytes_max):
+        for _ in _count_blocks_up_to_limit(bytes_max):
             start = at + 4
             at = at + 4 + int.from_bytes(payload[at : at + 4], "big")
-            _require(start < at <= len(payload), "a snappy block is cut short")
+            _require_well_formed(start < at <= len(payload), "a snappy block is cut short")
             blocks.append(payload[start:at])
             if at == len(payload):
                 break
@@ -80,48 +84,50 @@ def _decompress_snappy(payload: bytes, bytes_max: int) -> bytes:
 def _decompress_lz4(payload: bytes, bytes_max: int) -> bytes:
     from cramjam import lz4
 
-    _require(
+    _require_well_formed(
         payload.startswith(_LZ4_MAGIC) and len(payload) > 6, "the records are not an lz4 frame"
     )
     flags = payload[4]
     block_bytes_max = 256 << 2 * (payload[5] >> 4 & 7)
-    _require(flags & 0x21 == 0x20, "lz4 blocks must be independent, and need no dictionary")
+    _require_well_formed(
+        flags & 0x21 == 0x20, "lz4 blocks must be independent, and need no dictionary"
+    )
     # Flags 0x08, 0x10 and 0x04 add the content's size, a checksum of each block, and one of all.
     at = 15 if flags & 0x08 else 7
     bound = 0
-    for _ in _limited_block_range(bytes_max):
+    for _ in _count_blocks_up_to_limit(bytes_max):
         if not (size := int.from_bytes(payload[at : at + 4], "little") & 0x7FFFFFFF):
             break
         at += size + (8 if flags & 0x10 else 4)
         bound += min(block_bytes_max, size * _LZ4_RATIO_MAX)
     at += 8 if flags & 0x04 else 4
-    _require(at == len(payload), "the records are not one whole lz4 frame")
+    _require_well_formed(at == len(payload), "the records are not one whole lz4 frame")
     plain = bytearray(min(bound, bytes_max))
     size = lz4.decompress_into(payload, plain)
     return bytes(memoryview(plain)[:size])
 
 
 def _decompress_zstd(payload: bytes, bytes_max: int) -> bytes:
-    _require(payload.startswith(ZSTD_MAGIC), "the records are not a zstd frame")
+    _require_well_formed(payload.startswith(ZSTD_MAGIC), "the records are not a zstd frame")
     frame = zstandard.get_frame_parameters(payload)
     if frame.content_size != zstandard.CONTENTSIZE_UNKNOWN:
         _check_size(frame.content_size, bytes_max)
     at = zstandard.frame_header_size(payload)
     bound = 0
-    for _ in _limited_block_range(bytes_max):
+    for _ in _count_blocks_up_to_limit(bytes_max):
         # From the lowest bit up: is it the last block, its type (1: one byte, repeated), its size.
         word = int.from_bytes(payload[at : at + 3], "little")
         at += 3 + (1 if word >> 1 & 3 == 1 else word >> 3)
         bound += zstandard.BLOCKSIZE_MAX
         if word & 1 or at >= len(payload):
             break
-    _require(
+    _require_well_formed(
         at + 4 * frame.has_checksum == len(payload), "the records are not one whole zstd frame"
     )
     return zstandard.decompress(payload, max_output_size=min(bound, bytes_max))
 
 
-def _limited_block_range(bytes_max: int) -> Iterator[int]:
+def _count_blocks_up_to_limit(bytes_max: int) -> Iterator[int]:
     """Yield one number per compressed block that may be read, then raise MalformedPayload.
 
     Looping over this limits the number of blocks, in proportion to `bytes_max`.
@@ -138,6 +144,6 @@ def _check_size(size_bytes: int, bytes_max: int) -> None:
         )
 
 
-def _require(condition: bool, otherwise: str) -> None:
+def _require_well_formed(condition: bool, otherwise: str) -> None:
     if not condition:
         raise MalformedPayload(otherwise)

@@ -63,7 +63,7 @@ _DER_CONTEXT_TAG_2: Final = 0xA2
 def key_type(certificate: bytes) -> str:
     """Return the type of the certificate's key, such as "RSA" or "ECDSA P-521"."""
     try:
-        _, public_key = _signed_fields(certificate)[5]
+        _, public_key = _signed_certificate_fields(certificate)[5]
         (_, algorithm), *parameters = _split_der_elements(_split_der_elements(public_key)[0][1])
         if algorithm.hex() != _ELLIPTIC_CURVE:
             return _KEY_TYPE_BY_OID.get(algorithm.hex(), "unknown")
@@ -78,7 +78,9 @@ def key_type(certificate: bytes) -> str:
 def has_supported_signature(certificate: bytes) -> bool:
     """Return whether both OpenSSL and BoringSSL support the certificate's signature algorithm."""
     try:
-        (_, algorithm), *parameters = _split_der_elements(_signed_fields(certificate)[1][1])
+        (_, algorithm), *parameters = _split_der_elements(
+            _signed_certificate_fields(certificate)[1][1]
+        )
         if algorithm.hex() != _RSA_PSS:
             return algorithm.hex() in _SUPPORTED_SIGNATURE_OIDS
         options = {
@@ -91,7 +93,7 @@ def has_supported_signature(certificate: bytes) -> bool:
         return False
 
 
-def endpoint_key_problem(certificate: bytes) -> str:
+def why_tls_key_is_unsupported(certificate: bytes) -> str:
     """Return why a server or a client cannot use this certificate's key, or "" if it can."""
     if (found := key_type(certificate)) in ENDPOINT_KEY_TYPES:
         return ""
@@ -101,7 +103,7 @@ def endpoint_key_problem(certificate: bytes) -> str:
     )
 
 
-def _signed_fields(certificate: bytes) -> list[tuple[int, bytes]]:
+def _signed_certificate_fields(certificate: bytes) -> list[tuple[int, bytes]]:
     """Return the DER fields of an X.509 certificate's signed part, starting with the serial number."""
     fields = _split_der_elements(_split_der_elements(_split_der_elements(certificate)[0][1])[0][1])
     return fields[1:] if fields[0][0] == _DER_CONTEXT_TAG_0 else fields

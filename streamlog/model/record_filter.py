@@ -90,7 +90,7 @@ def passes_filter(record_filter: RecordFilter, record: Record) -> bool:
     )
 
 
-def values_by_subject(record: Record) -> dict[FilterSubject, list[bytes]]:
+def filterable_values(record: Record) -> dict[FilterSubject, list[bytes]]:
     """Return the values of a record that a filter can test: its headers and the words of its key.
 
     Header values are listed under the header's name. Each dot-separated word of the key is listed under
@@ -105,7 +105,7 @@ def values_by_subject(record: Record) -> dict[FilterSubject, list[bytes]]:
     return values
 
 
-def conditions_of(
+def indexable_conditions(
     record_filter: RecordFilter,
 ) -> tuple[list[FilterCondition], list[FilterCondition]]:
     """Split a record filter into conditions that must all hold, and those of which one must hold.
@@ -180,12 +180,14 @@ def _header_condition_holds(condition: HeaderCondition, record: Record) -> bool:
         case "prefix":
             return any(value.startswith(condition.prefix) for value in values)
         case "range":
-            return any(_is_within(value, *_range_bounds(condition.range)) for value in values)
+            return any(
+                _is_number_in_range(value, *_range_bounds(condition.range)) for value in values
+            )
         case _:
             return bool(values)
 
 
-def _is_within(value: bytes, least: float, most: float) -> bool:
+def _is_number_in_range(value: bytes, least: float, most: float) -> bool:
     return (number := parse_number(value)) is not None and least <= number <= most
 
 

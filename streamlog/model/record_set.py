@@ -91,10 +91,12 @@ def encode_payload(
 
     Raises ValueError above 64 MiB.
     """
-    return encode_serialized(record_set.SerializeToString(), compressor)
+    return compress_serialized_records(record_set.SerializeToString(), compressor)
 
 
-def encode_serialized(plain: bytes, compressor: zstandard.ZstdCompressor | None) -> EncodedPayload:
+def compress_serialized_records(
+    plain: bytes, compressor: zstandard.ZstdCompressor | None
+) -> EncodedPayload:
     """Compress a serialized RecordSet if a compressor is given and that saves space.
 
     Raises ValueError above 64 MiB.
@@ -244,7 +246,7 @@ def _read_varint(content: bytes, position: int) -> tuple[int, int]:
     return value, len(content) + 1
 
 
-def draft_of_values(
+def batch_draft_from_values(
     values: Sequence[bytes],
     *,
     topic_id: int,

@@ -38,7 +38,7 @@ def available_to_user(limit: int, used: int, held: int) -> int:
     return max(0, limit - used, (limit_with_reserve(limit) - used - held) // 2)
 
 
-def capped_total(limit: int, holdings: Iterable[int]) -> int:
+def total_capped_per_user(limit: int, holdings: Iterable[int]) -> int:
     """Return the total that all users hold of a shared resource, counting at most `limit` per user.
 
     Pass it to `available_to_user` where a user can exceed the limit without a check. That user's excess
@@ -52,7 +52,7 @@ def limit_for_hard_maximum(maximum: int) -> int:
     return maximum - maximum // (RESERVE_DIVISOR + 1)
 
 
-def explain_refusal(user: str, held: int) -> str:
+def describe_user_share(user: str, held: int) -> str:
     """Return text to append to a "limit reached" error, which says how much the user holds.
 
     It is empty for a caller without a login.
@@ -93,7 +93,7 @@ class SharedLimit:
         limit = self.limit
         used = self.used
         if used > limit:
-            used = capped_total(limit, self._held_by_user.values())
+            used = total_capped_per_user(limit, self._held_by_user.values())
         return available_to_user(limit, used, self.held_by(user))
 
     def may_take(self, user: str, amount: int = 1) -> bool:
@@ -121,6 +121,6 @@ class SharedLimit:
         finally:
             self.release(user, amount)
 
-    def explain_refusal(self, user: str) -> str:
+    def describe_user_share(self, user: str) -> str:
         """Return text to append to a "limit reached" error, which says how much the user holds."""
-        return explain_refusal(user, self.held_by(user))
+        return describe_user_share(user, self.held_by(user))

@@ -19,7 +19,7 @@ from streamlog.model.batch import ProducerFields
 from streamlog.model.record_set import MalformedPayload
 
 
-class NumberedRecord(Protocol):
+class RecordWithOffsetDelta(Protocol):
     """The interface of a native or Kafka record that has an `offset_delta` within its batch."""
 
     @property
@@ -31,7 +31,9 @@ def is_sparse(header: ProducerFields) -> bool:
     return header.record_count <= header.last_offset_delta
 
 
-def offset_deltas(header: ProducerFields, records: Iterable[NumberedRecord]) -> Sequence[int]:
+def offset_deltas(
+    header: ProducerFields, records: Iterable[RecordWithOffsetDelta]
+) -> Sequence[int]:
     """Return each record's distance from the batch's base offset, in ascending order.
 
     `records` is read only if the batch has gaps in its offsets. Raises MalformedPayload if the records

@@ -48,16 +48,16 @@ def printable(text: str | bytes, kept: str = "", *, exact: bool = False) -> str:
 
     def escape(found: re.Match[str]) -> str:
         is_kept = found[0] in kept or _MEANINGFUL_INVISIBLE.match(found.string, found.start())
-        return found[0] if is_kept else _escape_of(found[0])
+        return found[0] if is_kept else _escape_character(found[0])
 
     decoded = text if isinstance(text, str) else text.decode(errors="backslashreplace")
     shown = _CHARACTER_TO_ESCAPE.sub(escape, decoded)
     if exact and not shown.isprintable():
-        return "".join(c if c.isprintable() or c in kept else _escape_of(c) for c in shown)
+        return "".join(c if c.isprintable() or c in kept else _escape_character(c) for c in shown)
     return shown
 
 
-def _escape_of(character: str) -> str:
+def _escape_character(character: str) -> str:
     return ascii(character)[1:-1] if character < " " else json.dumps(character)[1:-1]
 
 

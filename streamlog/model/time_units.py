@@ -11,7 +11,7 @@ _UNITS_PER_SECOND: Final = {"seconds": 1, "microseconds": 10**6, "nanoseconds": 
 
 PLAUSIBLE_FROM_MS: Final = _PRESENT_DAY_RANGE_S.stop
 PLAUSIBLE_UNTIL_MS: Final = 10**15
-"""The end of the range of timestamps that need no `check_timestamp`. `PLAUSIBLE_FROM_MS` is its start."""
+"""The end of the range of timestamps that need no `check_timestamp_unit`. `PLAUSIBLE_FROM_MS` is its start."""
 _DAY_S: Final = 86_400
 
 
@@ -25,7 +25,7 @@ def check_is_milliseconds(name: str, time_ms: int) -> None:
             )
 
 
-def check_timestamp(timestamp_ms: int, now_ms: int) -> None:
+def check_timestamp_unit(timestamp_ms: int, now_ms: int) -> None:
     """Raise ValueError if a record's timestamp is clearly in seconds, microseconds or nanoseconds.
 
     A time in seconds, read as milliseconds, falls in January 1970, and archived records may really have

@@ -44,7 +44,7 @@ class CallCounters:
         self.count_error = refused
 
 
-class CallGate:
+class CallMeterAndLimiter:
     """Wraps a node's services to count their calls and to refuse oversized messages."""
 
     def __init__(self, clock: Clock, counters: CallCounters, message_bytes_max: int) -> None:
@@ -64,7 +64,7 @@ class CallGate:
                 name: partial(
                     self._handle_unary_call,
                     handler,
-                    self._register_method(unary, service, name),
+                    self._register_method_counters(unary, service, name),
                     limit,
                 )
                 for name, handler in service.unary.items()
@@ -73,14 +73,14 @@ class CallGate:
                 name: partial(
                     self._handle_stream,
                     handler,
-                    self._register_method(streams, service, name),
+                    self._register_method_counters(streams, service, name),
                     limit,
                 )
                 for name, handler in service.streams.items()
             },
             admit=None
             if service.admit is None
-            else partial(self._admit_counting_errors, service.admit),
+            else partial(self._authenticate_and_count_errors, service.admit),
         )
 
     def begin_counted_call(self, name: str, *, stream: bool = False) -> CountedCall:
@@ -92,7 +92,7 @@ class CallGate:
         counters = methods.get(name) or methods.setdefault(name, MethodCounters())
         return CountedCall(name, counters, self._clock, self._counters.count_error)
 
-    async def _admit_counting_errors(
+    async def _authenticate_and_count_errors(
         self, admit: Callable[[IncomingCall], Awaitable[str]], call: IncomingCall
     ) -> str:
         try:
@@ -101,7 +101,7 @@ class CallGate:
             self._counters.count_error(call.method.rpartition(".")[2], failure_reason_of(error))
             raise
 
-    def _register_method(
+    def _register_method_counters(
         self, methods: dict[str, MethodCounters], service: Service, method: str
     ) -> tuple[str, MethodCounters]:
         name = f"{service.name.rpartition('.')[2]}/{method}"

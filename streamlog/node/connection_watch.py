@@ -40,7 +40,7 @@ class ConnectionMonitor:
         self._counters = counters
         self._problems = problems
         self._has_warned = False
-        self._descriptor_waits = 0
+        self._last_descriptor_wait_count = 0
         counters.connections_max = limit
 
     def update(
@@ -77,7 +77,7 @@ class ConnectionMonitor:
             )
         elif connections < NO_LONGER_FULL_SHARE * limit:
             self._problems.clear(Problem.CONNECTIONS_FULL)
-        if descriptor_waits > self._descriptor_waits:
+        if descriptor_waits > self._last_descriptor_wait_count:
             self._problems.report(
                 Problem.DESCRIPTORS_EXHAUSTED,
                 "the node is out of file descriptors: raise the limit on open files (ulimit -n, or"
@@ -85,7 +85,7 @@ class ConnectionMonitor:
             )
         else:
             self._problems.clear(Problem.DESCRIPTORS_EXHAUSTED)
-        self._descriptor_waits = descriptor_waits
+        self._last_descriptor_wait_count = descriptor_waits
         if unreachable_port is None:
             self._problems.clear(Problem.PEER_PORT_UNREACHABLE)
         else:

@@ -26,7 +26,7 @@ from streamlog.storage.identity import (
 _LOG = logging.getLogger(__name__)
 
 
-class IdentityKeeper:
+class IdentityFileRepairer:
     """Checks that the file `node.identity` still holds the running node's identity, and repairs it."""
 
     def __init__(

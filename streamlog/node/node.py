@@ -58,10 +58,10 @@ from streamlog.model.settings.address import (
 )
 from streamlog.model.settings.live import LiveSettings
 from streamlog.model.settings.node import NodeConfig
-from streamlog.node.calls import CallGate
+from streamlog.node.calls import CallMeterAndLimiter
 from streamlog.node.health import SERVICE_NAME as HEALTH_SERVICE
 from streamlog.node.health import HealthService
-from streamlog.node.identity_keeper import IdentityKeeper
+from streamlog.node.identity_keeper import IdentityFileRepairer
 from streamlog.node.metrics.counters import NodeCounters
 from streamlog.node.metrics.measured_disk import MeasuredDisk
 from streamlog.node.parts import NodeParts
@@ -144,7 +144,7 @@ class StreamlogNode:
         self._access_ports = access or AccessPorts()
         self._object_store = object_store
         self._boot_id = ports.random.getrandbits(64) or 1
-        self._health = HealthService(PUBLIC_SERVICES)
+        self._health_service = HealthService(PUBLIC_SERVICES)
         self._parts: NodeParts | None = None
         self._listeners: dict[str, NetworkListener] = {}
         """The listeners by name. The first is the one for the setting `bind`."""
@@ -181,18 +181,18 @@ class StreamlogNode:
                 identity = await adopt_cluster(self._ports.disk, identity, joined.cluster_id)
                 _LOG.info("cluster_joined", extra={"cluster_id": f"{joined.cluster_id:032x}"})
         self._phase = NodePhase.SERVING
-        self._health.set_serving(self._failure is None)
+        self._health_service.set_serving(self._failure is None)
 
     async def stop(self) -> None:
         """Stop serving, transfer leaderships, and close the data directory cleanly."""
-        self._health.set_serving(False)
+        self._health_service.set_serving(False)
         self._disk.stop_waiting()
         served = self._phase is NodePhase.SERVING
         self._phase = NodePhase.STOPPING
         if self._parts is not None and served and self._failure is None:
             handover_ms = self.settings.current.shutdown_handover_ms
             await asyncio.gather(
-                self._parts.messaging.warn_of_stop(handover_ms),
+                self._parts.messaging.warn_clients_of_shutdown(handover_ms),
                 self._parts.cluster.leadership.hand_over_all(handover_ms),
             )
         await self._stop_parts()
@@ -318,14 +318,16 @@ class StreamlogNode:
             undo.push_async_callback(parts.store.stop)
             undo.push_async_callback(parts.raft.stop)
             self._start_identity_check(identity)
-        if identity.cluster_id != BLANK_CLUSTER_ID or self.settings.current.bootstraps_alone:
+        if identity.cluster_id != BLANK_CLUSTER_ID or self.settings.current.forms_cluster_alone:
             # A node that would form a cluster alone receives membership claims through these.
             services = [*parts.raft.services(), *services]
         reflection = ReflectionService((*PUBLIC_SERVICES, HEALTH_SERVICE))
-        gate = CallGate(self._ports.clock, self.counters.calls, self.settings.current.message_bytes)
+        gate = CallMeterAndLimiter(
+            self._ports.clock, self.counters.calls, self.settings.current.message_bytes
+        )
         guarded = [
             gate.wrap_service(parts.access.control.wrap_service(service))
-            for service in (*services, self._health.service(), *reflection.services())
+            for service in (*services, self._health_service.service(), *reflection.services())
         ]
         undo.push_async_callback(self._stop_listening)
         for each in self.settings.current.client_listeners:
@@ -361,7 +363,7 @@ class StreamlogNode:
             await self._serve_messaging(parts, gate)
 
     async def _serve_kafka(
-        self, listeners: list[ListenerConfig], parts: NodeParts, gate: CallGate
+        self, listeners: list[ListenerConfig], parts: NodeParts, gate: CallMeterAndLimiter
     ) -> None:
         # Other nodes start without these modules.
         from streamlog.protocols.kafka.api import KafkaNodeServices
@@ -384,10 +386,10 @@ class StreamlogNode:
             self.counters.traffic,
         )
         kafka = KafkaService(kafka_parts, parts.access, gate.begin_counted_call)
-        self._start_task(kafka.run_sweeps(), "Kafka connections")
+        self._start_task(kafka.check_timeouts_periodically(), "Kafka connections")
         await self._open_listeners(listeners, kafka.service())
 
-    async def _serve_messaging(self, parts: NodeParts, gate: CallGate) -> None:
+    async def _serve_messaging(self, parts: NodeParts, gate: CallMeterAndLimiter) -> None:
         from streamlog.protocols.amqp import connection as amqp
         from streamlog.protocols.connections import ConnectionTracker
         from streamlog.protocols.messaging.connection import SWEEP_INTERVAL_MS
@@ -422,11 +424,12 @@ class StreamlogNode:
         ):
             if listeners := [each for each in self.settings.current.listeners if each.api == api]:
                 connections = ConnectionTracker(
-                    self.settings, parts.clock, parts.access.logins.is_queued
+                    self.settings, parts.clock, parts.access.logins.is_login_queued
                 )
-                parts.cluster.view.on_policy_changed(connections.close_revoked)
+                parts.cluster.view.on_policy_changed(connections.close_revoked_connections)
                 self._start_task(
-                    connections.run_sweeps(SWEEP_INTERVAL_MS), f"{api.upper()} connections"
+                    connections.check_timeouts_periodically(SWEEP_INTERVAL_MS),
+                    f"{api.upper()} connections",
                 )
                 await self._open_listeners(listeners, service(resources, connections))
                 served.append(connections)
@@ -462,7 +465,7 @@ class StreamlogNode:
 
     def _start_identity_check(self, identity: DataDirectoryIdentity) -> None:
         """Check `node.identity` periodically, and rewrite it if it is damaged."""
-        keeper = IdentityKeeper(self._ports.disk, identity, self.fail)
+        keeper = IdentityFileRepairer(self._ports.disk, identity, self.fail)
         rounds = run_periodically(
             keeper.check_and_repair,
             lambda: self.settings.current.scrub_interval_ms,
@@ -492,7 +495,7 @@ class StreamlogNode:
         """Mark the node as failed. Only the first reason is kept and logged."""
         if self._failure is None:
             self._failure = error
-            self._health.set_serving(False)
+            self._health_service.set_serving(False)
             # A StreamlogError explains itself, so it needs no traceback.
             cause = None if isinstance(error, StreamlogError) else error
             _LOG.error("node_failed", extra={"reason": str(error)}, exc_info=cause)

@@ -69,7 +69,7 @@ class OperationsHandler:
         """
         self._node = node
         self._clock = clock
-        self._collectors = collectors
+        self._get_process_collectors = collectors
         self._tasks = TaskOwner(self._on_task_failed)
         self._started_at_ms = clock.monotonic_ms()
 
@@ -90,7 +90,7 @@ class OperationsHandler:
             case "/healthz":
                 return self._health_response()
             case "/readyz":
-                readiness = _node_readiness(self._node, await _survey_node(self._node))
+                readiness = _node_readiness(self._node, await _survey_node_replicas(self._node))
                 return _json_response(
                     200 if readiness.is_ready else 503,
                     {
@@ -104,15 +104,19 @@ class OperationsHandler:
 
     async def _metrics_response(self) -> OperationsResponse:
         samples = MetricSamples()
-        survey = await _survey_node(self._node)
+        survey = await _survey_node_replicas(self._node)
         node = self._node
         parts = self._node.parts
         uptime_ms = self._clock.monotonic_ms() - self._started_at_ms
-        samples.add_number("streamlog_node_uptime_seconds", uptime_ms / 1_000)
-        samples.add_number("streamlog_node_healthy", node.failure is None)
-        samples.add_number("streamlog_node_ready", _node_readiness(self._node, survey).is_ready)
+        samples.add_counter_or_gauge("streamlog_node_uptime_seconds", uptime_ms / 1_000)
+        samples.add_counter_or_gauge("streamlog_node_healthy", node.failure is None)
+        samples.add_counter_or_gauge(
+            "streamlog_node_ready", _node_readiness(self._node, survey).is_ready
+        )
         for problem in Problem:
-            samples.add_number("streamlog_node_problems", problem in node.problems.current, problem)
+            samples.add_counter_or_gauge(
+                "streamlog_node_problems", problem in node.problems.current, problem
+            )
         sample_counters(samples, node.counters)
         if node.problems.get_security is not None:
             sample_certificates(samples, node.problems.get_security())
@@ -130,7 +134,7 @@ class OperationsHandler:
         """
         from streamlog.node.metrics.exposition import render_scrape
 
-        return render_scrape(samples, self._collectors())
+        return render_scrape(samples, self._get_process_collectors())
 
     def _health_response(self) -> OperationsResponse:
         failure = self._node.failure
@@ -146,10 +150,10 @@ class OperationsHandler:
 
 async def is_ready(node: StreamlogNode) -> bool:
     """Return whether /readyz would report the node as ready."""
-    return _node_readiness(node, await _survey_node(node)).is_ready
+    return _node_readiness(node, await _survey_node_replicas(node)).is_ready
 
 
-async def _survey_node(node: StreamlogNode) -> ReplicaSurvey | None:
+async def _survey_node_replicas(node: StreamlogNode) -> ReplicaSurvey | None:
     """Collect the state of the node's replicas, or return None if it is starting or has stopped."""
     parts = node.parts
     if parts is None or node.phase is NodePhase.STARTING:

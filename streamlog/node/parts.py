@@ -19,7 +19,7 @@ from replication.transport.identity import NodeIdentity as TransportIdentity
 from replication.types import GroupCreation, NodeId
 from streamlog.access.access import Access
 from streamlog.access.ports import AccessPorts
-from streamlog.backup.erasures import ErasureList
+from streamlog.backup.erasures import ErasureCoordinators
 from streamlog.cluster.cluster import Cluster
 from streamlog.cluster.discovery import MembershipClaimQueue
 from streamlog.cluster.metadata_replica import METADATA_GROUP_KIND as METADATA_KIND
@@ -76,7 +76,7 @@ class NodeParts:
     messaging: MessagingRuntime
     registry: Registry
     transactions: TransactionCoordinators
-    erasures: ErasureList
+    erasures: ErasureCoordinators
     native: NativeApi
 
     def services(self) -> Sequence[Service]:
@@ -224,7 +224,7 @@ class NodeParts:
             MessagingCore(settings, ports, clock, *below, access, store.space)
         )
         registry = Registry(settings, cluster, raft, codec, clock, ports.worker)
-        erasures = ErasureList(settings, cluster, raft, codec, clock)
+        erasures = ErasureCoordinators(settings, cluster, raft, codec, clock)
         native = NativeApi(
             settings,
             ports,

@@ -22,7 +22,7 @@ from replication.multiraft.group import RaftGroup
 from replication.raft.effects import Role
 from replication.types import METADATA_GROUP, NodeId
 from streamlog.cluster.membership_steps import LAG_OFFSETS_MAX
-from streamlog.node.metrics.survey import ReplicaSurvey, follower_lag, most_lagging
+from streamlog.node.metrics.survey import ReplicaSurvey, follower_lag, most_lagging_partitions
 from streamlog.node.parts import NodeParts
 
 
@@ -74,17 +74,17 @@ def evaluate_readiness(
     details["registered"] = cluster.is_registered
     if not cluster.is_registered:
         reasons.append("the node has not registered since its start")
-    reasons += _evaluate_metadata(parts, details)
-    reasons += _evaluate_replicas(parts, survey, details)
+    reasons += _metadata_unready_reasons(parts, details)
+    reasons += _replica_unready_reasons(parts, survey, details)
     return Readiness(tuple(reasons), details)
 
 
-def _evaluate_metadata(parts: NodeParts, details: dict[str, Any]) -> list[str]:
+def _metadata_unready_reasons(parts: NodeParts, details: dict[str, Any]) -> list[str]:
     group = parts.raft.groups.get(METADATA_GROUP)
     if group is None:
         return ["the metadata is not on this node"]
     applied = parts.cluster.view.metadata_offset
-    committed = max(group.commit_end, _reported_commit_end(group))
+    committed = max(group.commit_end, _commit_end_reported_by_leader(group))
     details["metadata"] = {
         "leader": group.leader or 0,
         "applied": applied,
@@ -102,11 +102,11 @@ def _evaluate_metadata(parts: NodeParts, details: dict[str, Any]) -> list[str]:
     return reasons
 
 
-def _reported_commit_end(group: RaftGroup) -> int:
+def _commit_end_reported_by_leader(group: RaftGroup) -> int:
     return group.last_leader_commit[1] if group.last_leader_commit is not None else 0
 
 
-def _evaluate_replicas(
+def _replica_unready_reasons(
     parts: NodeParts, survey: ReplicaSurvey, details: dict[str, Any]
 ) -> list[str]:
     lost = len(parts.cluster.lost_replicas)
@@ -123,7 +123,7 @@ def _evaluate_replicas(
         "lost": lost,
     }
     named: list[dict[str, Any]] = []
-    for (topic_id, number), lag in most_lagging(survey.own_lag):
+    for (topic_id, number), lag in most_lagging_partitions(survey.own_lag):
         topic = view.topic_by_id(topic_id)
         name = topic.name if topic is not None else str(topic_id)
         named.append({"topic": name, "partition": number, "records": lag})

@@ -33,7 +33,7 @@ async def check_field_count(call: IncomingCall, request: bytes) -> None:
     kind = request_class(call.method).DESCRIPTOR
     try:
         for step, count in enumerate(
-            accumulate(_field_counts(kind, request, 0, len(request))), start=1
+            accumulate(_iterate_field_counts(kind, request, 0, len(request))), start=1
         ):
             if count > FIELDS_MAX:
                 why = f"the request has more than {FIELDS_MAX} fields; send several smaller ones"
@@ -45,13 +45,15 @@ async def check_field_count(call: IncomingCall, request: bytes) -> None:
         raise to_call_failed(StreamlogError(Reason.MALFORMED_MESSAGE, why)) from None
 
 
-def _field_counts(kind: Any, content: bytes, position: int, end: int) -> Iterator[int]:
+def _iterate_field_counts(kind: Any, content: bytes, position: int, end: int) -> Iterator[int]:
     fields = kind.fields_by_number
     while position < end:
         tag, start, position = read_field(content, position)
         yield 1
         if tag & 7 == 2 and tag < 1 << 32 and (field := fields.get(tag >> 3)):
             if field.message_type:
-                yield from _field_counts(field.message_type, content, start, min(position, end))
+                yield from _iterate_field_counts(
+                    field.message_type, content, start, min(position, end)
+                )
             elif field.cpp_type != field.CPPTYPE_STRING:
                 yield position - start  # Packed numbers.

@@ -120,10 +120,10 @@ class Appender:
         self._counters = counters
         self._recoder = BatchRecoder()
         self._decompressor = new_decompressor()
-        self._unsettled: dict[asyncio.Future[None], list[_UnsettledAppend]] = {}
+        self._appends_awaiting_commit: dict[asyncio.Future[None], list[_UnsettledAppend]] = {}
         """The appends that wait for each future, so that a proposal needs only one callback."""
 
-    def config_of(self, topic_id: int) -> TopicConfig:
+    def writable_config_of(self, topic_id: int) -> TopicConfig:
         """Return the settings of the topic to which a client wants to append.
 
         Raises StreamlogError if the topic does not exist, is internal or is being restored.
@@ -148,7 +148,7 @@ class Appender:
         producer that the batch was not stored.
         """
         topic = self._topic(draft.topic_id)
-        if topic.config.validates_schemas and not partition.has_stored(draft):
+        if topic.config.validates_schemas and not partition.is_retry_of_stored_batch(draft):
             await self.schemas.check_batch(topic, draft)
 
     def append(
@@ -167,7 +167,7 @@ class Appender:
         Args:
             partition: A replica that leads.
             draft: The batch, in the native format.
-            config: The result of `config_of`.
+            config: The result of `writable_config_of`.
             expected_end_offset: If given, the batch is stored only if the partition ends there.
             id_holder: Whose share of the memory for record ids the batch's new ids use.
             limit_timestamps: Whether the topic's bounds on timestamps apply.
@@ -186,7 +186,7 @@ class Appender:
             )
         draft = self._recoder.recode(draft, config)
         if not draft.format_and_flags & format_.DEDUPLICATE:
-            return self._stamp_and_append(
+            return self._timestamp_and_append(
                 partition, draft, config, expected_end_offset, limit_timestamps
             )
         append = self._deduplicator.append(
@@ -213,9 +213,11 @@ class Appender:
             await self.check_schemas(partition, draft)
         # Retention would treat records without a timestamp as very old.
         lacks_time = draft.max_timestamp_ms == KAFKA_NO_TIMESTAMP
-        return self._stamp_and_append(partition, draft, config, None, True, must_stamp=lacks_time)
+        return self._timestamp_and_append(
+            partition, draft, config, None, True, must_stamp=lacks_time
+        )
 
-    def _stamp_and_append(
+    def _timestamp_and_append(
         self,
         partition: LocalPartition,
         draft: BatchDraft,
@@ -251,8 +253,8 @@ class Appender:
         if (ready := append.ready) is None:
             _count_append(self._counters.topic(draft.topic_id), append, draft)
             return pending
-        if (unsettled := self._unsettled.get(ready)) is None:
-            unsettled = self._unsettled[ready] = []
+        if (unsettled := self._appends_awaiting_commit.get(ready)) is None:
+            unsettled = self._appends_awaiting_commit[ready] = []
             ready.add_done_callback(self._settle_appends)
         unsettled.append((pending, draft, self._clock.monotonic_ms()))
         return pending
@@ -284,7 +286,7 @@ class Appender:
             raise pending.append.error
 
     def _settle_appends(self, ready: asyncio.Future[None]) -> None:
-        unsettled = self._unsettled.pop(ready)
+        unsettled = self._appends_awaiting_commit.pop(ready)
         failure = ready.exception()
         if failure is None:
             now_ms = self._clock.monotonic_ms()

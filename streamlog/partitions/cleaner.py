@@ -26,10 +26,14 @@ from streamlog.model.errors import Reason
 from streamlog.model.record_set import MalformedPayload
 from streamlog.model.settings.live import LiveSettings
 from streamlog.model.settings.topic import UNLIMITED, TopicConfig
-from streamlog.storage.group.cleaning import CleaningSettings, drop_deleted_files, is_cleaning_due
+from streamlog.storage.group.cleaning import (
+    CleaningSettings,
+    drop_unneeded_history_files,
+    is_cleaning_due,
+)
 from streamlog.storage.group.group_log import GroupLog
 from streamlog.storage.history.history import HistoryClosed
-from streamlog.storage.segments.orders import CleaningOrder, LogsToClean, committed_order
+from streamlog.storage.segments.orders import CleaningOrder, LogsToClean, newest_committed_order
 
 RECHECK_INTERVAL_MS: Final = 250
 """How often the cleaner looks at replicas that wait for a commit, a follower, a reader or a transaction."""
@@ -95,7 +99,7 @@ class Cleaner:
                 backlog = self.backlog.setdefault(group_id, CleaningBacklog())
                 if backlog.due_since_ms is None:
                     backlog.due_since_ms = since_ms
-            for group_id in sorted(self.backlog, key=self._urgency):
+            for group_id in sorted(self.backlog, key=self._urgency_sort_key):
                 await asyncio.sleep(0)
                 if await self._work_on_replica(group_id, self.backlog[group_id]):
                     del self.backlog[group_id]
@@ -110,7 +114,7 @@ class Cleaner:
             return backlog.due_since_ms
         return self._logs_to_clean.since_ms.get(group_id)
 
-    def _urgency(self, group_id: GroupId) -> int:
+    def _urgency_sort_key(self, group_id: GroupId) -> int:
         """Return a sort key that puts urgent replicas first.
 
         A replica is urgent if it must erase keys, or cannot serve readers until it is compacted.
@@ -130,7 +134,7 @@ class Cleaner:
         if self._clock.monotonic_ms() < backlog.retry_at_ms:
             return False
         try:
-            is_done = await self._clean_and_release(group, backlog)
+            is_done = await self._clean_and_trim_log(group, backlog)
         except (HistoryClosed, OffsetOutOfRange):
             return False  # The log was replaced, or the records were deleted meanwhile.
         except (ReplicationError, MalformedPayload, OSError) as error:
@@ -138,7 +142,7 @@ class Cleaner:
                 _LOG.warning(
                     "cleaning_failed", extra={**self._log_event_fields(group), "reason": str(error)}
                 )
-            backlog.failure, backlog.failure_reason = str(error), _reason_of(error).name
+            backlog.failure, backlog.failure_reason = str(error), _error_reason_of(error).name
             backlog.retry_at_ms = (
                 self._clock.monotonic_ms() + self._settings.current.retention_check_ms
             )
@@ -146,11 +150,11 @@ class Cleaner:
         backlog.failure = backlog.failure_reason = ""
         return is_done
 
-    async def _clean_and_release(self, group: ReplicatedGroup, backlog: CleaningBacklog) -> bool:
+    async def _clean_and_trim_log(self, group: ReplicatedGroup, backlog: CleaningBacklog) -> bool:
         log = cast("GroupLog", group.log)
         records = log.records
-        order = committed_order(records.orders, group.commit_end)
-        await drop_deleted_files(records, order)
+        order = newest_committed_order(records.orders, group.commit_end)
+        await drop_unneeded_history_files(records, order)
         # An open transaction's records may yet be aborted, so the pass waits for its end.
         if (
             is_cleaning_due(records, order)
@@ -162,35 +166,37 @@ class Cleaner:
             return False
         backlog.partial_passes = 0
         # The next order may be waiting for its commit, and then for another replica's long pass.
-        is_next_due = is_cleaning_due(records, records.last_order)
+        is_next_due = is_cleaning_due(records, records.last_cleaning_order)
         backlog.due_since_ms = self._clock.monotonic_ms() if is_next_due else None
-        if not self._may_release(group, backlog):
+        if not self._may_drop_cleaned_entries(group, backlog):
             return False
         backlog.held_since_ms = None
-        log.release_cleaned()
-        return order == records.last_order and not records.history.has_unlisted_files
+        log.release_cleaned_segments()
+        return order == records.last_cleaning_order and not records.history.has_unlisted_files
 
     async def _run_pass(self, group: ReplicatedGroup, order: CleaningOrder) -> None:
         log = cast("GroupLog", group.log)
         began_ms = self._clock.monotonic_ms()
-        cleaning = await log.begin_cleaning(order, self._settings_of(group), self._throttle)
+        cleaning = await log.begin_cleaning(
+            order, self._cleaning_settings_of(group), self._throttle
+        )
         try:
             await cleaning.run()
         finally:
-            self.removed_records += cleaning.removed_count
+            self.removed_records += cleaning.removed_record_count
         self.passes += 1
         _LOG.info(
             "log_cleaned",
             extra={
                 **self._log_event_fields(group),
                 "end": log.records.history.end_offset,
-                "removed": cleaning.removed_count,
+                "removed": cleaning.removed_record_count,
                 "size_bytes": log.records.history.size_bytes,
                 "duration_ms": round(self._clock.monotonic_ms() - began_ms),
             },
         )
 
-    def _may_release(self, group: ReplicatedGroup, backlog: CleaningBacklog) -> bool:
+    def _may_drop_cleaned_entries(self, group: ReplicatedGroup, backlog: CleaningBacklog) -> bool:
         """Return whether the Raft log may drop the entries that the cleaner has already rewritten.
 
         A leader keeps them while a snapshot install sends the history, and for a limited time if a
@@ -202,7 +208,7 @@ class Cleaner:
         end = history.manifest.end
         if end <= log.start.end:
             return True
-        if history.outgoing_copies or end > group.commit_end:
+        if history.outgoing_install_count or end > group.commit_end:
             backlog.held_since_ms = None  # The receiver of a copy gets its time afterwards.
             return False
         if min(group.replica_progress().values(), default=end) >= end:
@@ -222,7 +228,7 @@ class Cleaner:
         self._paced_until_ms = now_ms + pause_ms + due_ms
         await asyncio.sleep(pause_ms / 1_000)
 
-    def _settings_of(self, group: ReplicatedGroup) -> CleaningSettings:
+    def _cleaning_settings_of(self, group: ReplicatedGroup) -> CleaningSettings:
         topic = self._view.topic_by_id(group.creation.topic_id)
         config = TopicConfig() if topic is None else topic.config
         expires = config.effective_retention_ms != UNLIMITED
@@ -240,7 +246,7 @@ class Cleaner:
         return {"topic": topic.name if topic else "", "partition": group.creation.partition}
 
 
-def _reason_of(error: Exception) -> Reason:
+def _error_reason_of(error: Exception) -> Reason:
     match error:
         case DiskFull():
             return Reason.DISK_FULL

@@ -82,7 +82,7 @@ def cleanable_end(
     return end if dirty_bytes and is_due else None
 
 
-def next_order(
+def next_cleaning_order(
     last: CleaningOrder,
     end: Position | None,
     first_tombstone: Offset | None,
@@ -97,7 +97,7 @@ def next_order(
     the leader's cleaned records. `data_end` is the offset after the partition's last record.
     """
     order = (
-        _advance_marks(last, data_end, config.delete_retention_ms, now_ms)
+        _advance_tombstone_stages(last, data_end, config.delete_retention_ms, now_ms)
         if config.is_compacted
         else last
     )
@@ -111,7 +111,7 @@ def next_order(
     return replace(
         order,
         compact_below=offset,
-        marks=_limit_marks((*order.marks, CompactionMark(offset, now_ms))),
+        marks=_limit_compaction_marks((*order.marks, CompactionMark(offset, now_ms))),
     )
 
 
@@ -130,7 +130,7 @@ def order_to_remove_aborted(
     return replace(last, rewrite_below=ordered[len(ordered) // 2])
 
 
-def _advance_marks(
+def _advance_tombstone_stages(
     order: CleaningOrder, data_end: int, retention_ms: int, now_ms: int
 ) -> CleaningOrder:
     """Return the order with `required_below` and `tombstones_below` raised as far as time allows.
@@ -152,7 +152,7 @@ def _advance_marks(
     return replace(order, required_below=required, tombstones_below=Offset(removed), marks=kept)
 
 
-def _limit_marks(marks: tuple[CompactionMark, ...]) -> tuple[CompactionMark, ...]:
+def _limit_compaction_marks(marks: tuple[CompactionMark, ...]) -> tuple[CompactionMark, ...]:
     """Return the compaction marks, without one of them if there are more than MARKS_MAX.
 
     The tombstones below the dropped mark are then removed later, with those of the next mark. The

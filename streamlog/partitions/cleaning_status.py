@@ -15,7 +15,7 @@ from streamlog.partitions.cleaner import Cleaner, CleaningBacklog
 from streamlog.partitions.retention import RetentionEnforcer
 from streamlog.storage.group.cleaning import is_cleaning_due
 from streamlog.storage.group.group_log import GroupLog
-from streamlog.storage.segments.orders import committed_order
+from streamlog.storage.segments.orders import newest_committed_order
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,7 +60,7 @@ def cleaning_status(
     manifest = records.history.manifest
     due_ms = 0
     holder = ""
-    if is_cleaning_due(records, order := committed_order(records.orders, group.commit_end)):
+    if is_cleaning_due(records, order := newest_committed_order(records.orders, group.commit_end)):
         due_ms = _elapsed_ms(cleaner.due_since_ms(group_id), now_ms)
         holder = records.oldest_open_transaction_id(order.rewrite_below)
     postponed = retention.postponed.get(group_id) if group.is_established_leader else None

@@ -61,17 +61,17 @@ class TrafficCounters:
 
     def __init__(self) -> None:
         self._topics: dict[int, TopicCounters] = {}
-        self.produce_ms = Histogram()
+        self.produce_latency_ms = Histogram()
         """The time from receiving a batch to its result, including waits for memory."""
         self.commit_ms = Histogram()
         """The time from accepting a batch to its commit."""
         self.error_counts: dict[tuple[str, str], int] = {}
         """The number of errors returned within streams or for whole calls, by method and reason."""
-        self.stream_budget_waits = 0
+        self.produce_stream_pauses = 0
         """How often reading from a Produce stream paused at the stream's own limit."""
         self.disk_fetches = 0
         """How many reads for a Fetch had to wait for the disk."""
-        self.history_row_of: Callable[[int], list[int]] | None = None
+        self.metric_history_row_of: Callable[[int], list[int]] | None = None
         """Returns the metric history's current row for a topic id."""
 
     def topic(self, topic_id: int) -> TopicCounters:
@@ -79,8 +79,8 @@ class TrafficCounters:
         counters = self._topics.get(topic_id)
         if counters is None:
             counters = self._topics[topic_id] = TopicCounters()
-        if self.history_row_of is not None:
-            counters.history_row = self.history_row_of(topic_id)
+        if self.metric_history_row_of is not None:
+            counters.history_row = self.metric_history_row_of(topic_id)
         return counters
 
     def count_error(self, method: str, reason: str) -> None:

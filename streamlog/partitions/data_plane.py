@@ -95,7 +95,7 @@ class DataPlane:
 
     def start(self) -> None:
         """Start retention, the cleaner and tiering. Call this once the node has the cluster metadata."""
-        self._cluster.on_replica_removed(self.partitions.drop_removed)
+        self._cluster.on_replica_removed(self.partitions.close_if_replica_removed)
         self._tasks.start(
             run_periodically(
                 self.retention.apply_to_all_replicas,

@@ -20,9 +20,9 @@ from streamlog.model.record_set import (
 from streamlog.model.settings.topic import TopicConfig
 from streamlog.partitions.partition import LocalPartition
 from streamlog.partitions.proposer import PartitionAppendResult
-from streamlog.partitions.record_ids import RecordIdIndexes, StoredIds, ids_of
+from streamlog.partitions.record_ids import RecordIdIndexes, StoredRecordIds, valid_record_ids
 from streamlog.storage.segments.log_state import FreshBatch
-from streamlog.storage.validation import check_size, invalid_field_error
+from streamlog.storage.validation import check_batch_size, invalid_field_error
 from streamlog.v1.record_pb2 import Record, RecordSet
 
 
@@ -62,7 +62,7 @@ class Deduplicator:
         sent = decode_payload(
             draft.payload, draft.codec, draft.uncompressed_bytes, self._decompressor
         )
-        if not (ids := ids_of(sent)):
+        if not (ids := valid_record_ids(sent)):
             raise StreamlogError(
                 Reason.INVALID_BATCH,
                 f"a batch with ids has at most {format_.IDS_PER_BATCH_MAX} records (this one"
@@ -84,8 +84,8 @@ class Deduplicator:
                 if full := self._ids.capacity_error(index, len(new), holder):
                     raise full
                 if len(new) < len(ids):
-                    draft = self._with_records(draft, RecordSet(records=new.values()))
-                    check_size(draft.payload, config.max_batch_bytes)
+                    draft = self._rebuild_batch_with(draft, RecordSet(records=new.values()))
+                    check_batch_size(draft.payload, config.max_batch_bytes)
             # Stamping recomputes the checksum.
             draft = replace(draft, format_and_flags=draft.format_and_flags & ~format_.DEDUPLICATE)
             append = partition.append(
@@ -96,14 +96,14 @@ class Deduplicator:
             )
             if append.error or append.duplicate:
                 return append
-            self._ids.add(index, StoredIds(tuple(new), append.base_offset, now_ms, holder))
+            self._ids.add(index, StoredRecordIds(tuple(new), append.base_offset, now_ms, holder))
             offsets.update((each, offset) for offset, each in enumerate(new, append.base_offset))
             append.removed_duplicates = len(ids) - len(new)
         if len(new) < len(ids):
             append.offsets = [offsets[each] for each in ids]
         return append
 
-    def _with_records(self, draft: BatchDraft, kept: RecordSet) -> BatchDraft:
+    def _rebuild_batch_with(self, draft: BatchDraft, kept: RecordSet) -> BatchDraft:
         for number, record in enumerate(kept.records):
             record.offset_delta = number
         is_plain = draft.codec == format_.CODEC_NONE

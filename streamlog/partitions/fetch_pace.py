@@ -29,24 +29,24 @@ class FetchPacer:
         """Create the pacer. `appended_bytes` returns the bytes that the node has appended in total."""
         self._loop = asyncio.get_running_loop()
         self._appended_bytes = appended_bytes
-        self._seen_bytes = appended_bytes()
-        self._quiet_at_s = float("-inf")
-        self._burst_bytes = self._left_bytes = BURST_BYTES
+        self._appended_bytes_at_last_burst = appended_bytes()
+        self._pacing_ends_at_s = float("-inf")
+        self._burst_bytes = self._burst_bytes_left = BURST_BYTES
 
     def response_bytes_max(self, max_bytes: int) -> int:
         """Return the size limit for the next Fetch response, which is lower while the node appends."""
-        is_quiet = self._loop.time() >= self._quiet_at_s
+        is_quiet = self._loop.time() >= self._pacing_ends_at_s
         return max_bytes if is_quiet else min(max_bytes, self._burst_bytes)
 
     async def count_and_pause(self, size_bytes: int) -> None:
         """Count the bytes of a Fetch response, and pause after each burst while the node is appending."""
-        self._left_bytes -= size_bytes
-        if self._left_bytes > 0:
+        self._burst_bytes_left -= size_bytes
+        if self._burst_bytes_left > 0:
             return
-        appended = self._appended_bytes() - self._seen_bytes
-        self._seen_bytes += appended
-        self._burst_bytes = self._left_bytes = BURST_BYTES + CATCH_UP_FACTOR * appended
+        appended = self._appended_bytes() - self._appended_bytes_at_last_burst
+        self._appended_bytes_at_last_burst += appended
+        self._burst_bytes = self._burst_bytes_left = BURST_BYTES + CATCH_UP_FACTOR * appended
         if appended:
-            self._quiet_at_s = self._loop.time() + QUIET_AFTER_S
-        if self._loop.time() < self._quiet_at_s:
+            self._pacing_ends_at_s = self._loop.time() + QUIET_AFTER_S
+        if self._loop.time() < self._pacing_ends_at_s:
             await asyncio.sleep(PAUSE_S)

@@ -19,7 +19,7 @@ from streamlog.model.record_set import MalformedPayload
 from streamlog.model.settings.topic import TopicConfig
 from streamlog.partitions.compression import BatchRecoder
 from streamlog.partitions.keys import first_without_key, refuse_keyless_record
-from streamlog.storage.validation import TIMESTAMP_MS_MAX, check_size, invalid_field_error
+from streamlog.storage.validation import TIMESTAMP_MS_MAX, check_batch_size, invalid_field_error
 
 ON_LOOP_BYTES_MAX: Final = 1024 * 1024
 """The largest uncompressed batch to check on the event loop, in one call of the compiled codec."""
@@ -38,7 +38,7 @@ async def validate_kafka_batch(
     """
     payload = draft.payload
     codec = draft.codec
-    check_size(payload, config.max_batch_bytes)
+    check_batch_size(payload, config.max_batch_bytes)
     if codec == CODEC_NONE:
         is_quick = config.compression_type != "zstd" and len(payload) <= ON_LOOP_BYTES_MAX
     else:

@@ -158,7 +158,7 @@ class PartitionLeaderCalls:
             response: ResponseT = await self._handle_locally(to, method, request, owner)
             return response
         if leader is None or (link := self._link_to(leader)) is None:
-            raise leader_unavailable_error(f"no leader of {self._name_of(to)} is known")
+            raise leader_unavailable_error(f"no leader of {self._partition_name(to)} is known")
         data = request.SerializeToString(deterministic=True)
         sent = CallRequest(
             method=method, topic_id=to[0], partition=to[1], request=data, owner=owner
@@ -181,7 +181,7 @@ class PartitionLeaderCalls:
     ) -> Any:
         if self._view.partition(*to) is None:
             raise leader_unavailable_error(
-                f"node {self._node_id} does not know {self._name_of(to)}"
+                f"node {self._node_id} does not know {self._partition_name(to)}"
             )
         try:
             return await self._handlers[method][1](
@@ -190,12 +190,12 @@ class PartitionLeaderCalls:
         except Exception as failure:
             error = to_streamlog_error(failure)
         if error.reason is Reason.OFFSET_NOT_AVAILABLE:
-            raise leader_unavailable_error(f"{self._name_of(to)}: {error.message}")
+            raise leader_unavailable_error(f"{self._partition_name(to)}: {error.message}")
         if error.reason is Reason.NOT_LEADER:
-            raise leader_unavailable_error(f"the leader of {self._name_of(to)} is changing")
+            raise leader_unavailable_error(f"the leader of {self._partition_name(to)} is changing")
         raise error
 
-    def _name_of(self, partition: PartitionId) -> str:
+    def _partition_name(self, partition: PartitionId) -> str:
         topic = self._view.topic_by_id(partition[0])
         return f"{topic.name if topic else partition[0]}/{partition[1]}"
 
@@ -256,7 +256,7 @@ class _CallLink:
         self._loop = asyncio.get_running_loop()
         self._requests = ProtobufOutbox()
         self._open_calls: dict[int, asyncio.Future[CallResponse | None]] = {}
-        self._last_id = 0
+        self._last_call_id = 0
         self._next_ping: asyncio.TimerHandle | None = None
         self.has_ended = False
 
@@ -264,7 +264,7 @@ class _CallLink:
         if max(len(self._open_calls), len(self._requests.unsent)) >= CALLS_MAX:
             why = f"{CALLS_MAX} calls to node {self._node_id} are open"
             raise StreamlogError(Reason.OVERLOADED, why, retry_after_ms=100)
-        request.id = self._last_id = self._last_id + 1
+        request.id = self._last_call_id = self._last_call_id + 1
         answer = self._open_calls[request.id] = self._loop.create_future()
         self._requests.put(request)
         try:

@@ -8,7 +8,7 @@ from typing import Final
 from replication.types import Offset
 from streamlog.model.batch import iterate_frames
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.partitions.orders import finished_erasure, has_holes
+from streamlog.partitions.orders import finished_erasure_position, has_holes
 from streamlog.partitions.partition import LocalPartition
 from streamlog.partitions.partitions import LocalPartitions
 from streamlog.partitions.per_partition import answer_each_in_order, answer_from_local_leader
@@ -72,7 +72,7 @@ async def _look_up_offset(
             return partition.first_offset(), None
         case log_service_pb2.OFFSET_SPEC_LATEST:
             end = await partition.last_offset()
-            answer.finished_erasure = finished_erasure(partition.group)
+            answer.finished_erasure = finished_erasure_position(partition.group)
             return end, None
         case log_service_pb2.OFFSET_SPEC_TIMESTAMP:
             return await partition.offset_for_timestamp(query.timestamp_ms)

@@ -24,7 +24,7 @@ from streamlog.storage.group.group_log import GroupLog
 from streamlog.storage.segments.orders import (
     CleaningOrder,
     Erasure,
-    committed_order,
+    newest_committed_order,
     pending_tier_erasures,
 )
 
@@ -43,10 +43,10 @@ def has_holes(group: ReplicatedGroup) -> bool:
     return holes_end > start_offset(group)
 
 
-def finished_erasure(group: ReplicatedGroup) -> Position:
+def finished_erasure_position(group: ReplicatedGroup) -> Position:
     """Return the log position of the newest key erasure if this replica has finished it, or else 0."""
     log = cast("GroupLog", group.log)
-    position = committed_order(log.orders, group.commit_end).last_erasure
+    position = newest_committed_order(log.orders, group.commit_end).last_erasure
     return position if position and position <= log.records.cleaned_end else Position(0)
 
 
@@ -83,15 +83,15 @@ class CleaningOrderIssuer:
         log = self._log
         offset = group.creation.offset_at(position)
         async with self._lock:
-            if log.records.last_order.defines_start:
-                await self._issue_start_order(position)
+            if log.records.last_cleaning_order.defines_partition_start:
+                await self._issue_order_to_move_start(position)
             try:
                 await group.move_log_start(position)
             except OffsetOutOfRange:
                 if position >= log.start.end:  # Otherwise the cleaner has moved it further.
                     raise
             if is_exact and offset > start_offset(group):
-                await self._issue_start_order(position)
+                await self._issue_order_to_move_start(position)
 
     async def issue_order(
         self, plan: Callable[[CleaningOrder], CleaningOrder | None]
@@ -131,7 +131,7 @@ class CleaningOrderIssuer:
         assert order is not None
         return order.position
 
-    async def _issue_start_order(self, position: Position) -> None:
+    async def _issue_order_to_move_start(self, position: Position) -> None:
         start = self._group.creation.offset_at(position)
         data_start = await self._data_end_before(position)
         await self._issue_order_locked(
@@ -148,8 +148,8 @@ class CleaningOrderIssuer:
         group = self._group
         log = self._log
         term = group.term
-        last = log.records.last_order
-        if not last.defines_start:
+        last = log.records.last_cleaning_order
+        if not last.defines_partition_start:
             # So far the Raft log has determined the start. A caller may have left a move behind.
             start = max([group.start, *(start for _, start in log.log_starts)])
             if (offset := group.creation.offset_at(start)) > last.start:

@@ -117,9 +117,9 @@ class LocalPartition:
         self.orders = CleaningOrderIssuer(group)
         self.transactions = PartitionTransactions(self)
         self._watchers: dict[Watcher, None] = {}
-        self._waiters: list[tuple[int, int, Future[None]]] = []
+        self._commit_waiters: list[tuple[int, int, Future[None]]] = []
         self._waiter_count = 0
-        self._data_start = (Position(0), Offset(0))
+        self._cached_data_start = (Position(0), Offset(0))
         """A start of the log, and the cached result of `data_start` for it."""
         group.add_observer(self)
 
@@ -168,7 +168,7 @@ class LocalPartition:
                     {"end_offset": str(self.log.data_end)},
                 )
         except StreamlogError as refusal:
-            return PartitionAppendResult(self._when_refusal_is_certain(refusal), error=refusal)
+            return PartitionAppendResult(self._when_error_may_be_sent(refusal), error=refusal)
         if has_producer:
             self._check_inflight_limit(draft.producer_id)
         if append_time_ms is None:
@@ -177,7 +177,7 @@ class LocalPartition:
         append.append_time_ms = append_time_ms
         return append
 
-    def _when_refusal_is_certain(self, refusal: StreamlogError) -> Future[Any] | None:
+    def _when_error_may_be_sent(self, refusal: StreamlogError) -> Future[Any] | None:
         """Return a future that is done once an append's error may be sent to the producer, or None.
 
         The error may depend on uncommitted entries, or on this node still being the leader. None means
@@ -191,7 +191,7 @@ class LocalPartition:
         both.add_done_callback(lambda done: done.cancelled() or done.exception())
         return both
 
-    def has_stored(self, draft: BatchDraft) -> bool:
+    def is_retry_of_stored_batch(self, draft: BatchDraft) -> bool:
         """Return whether `append` would treat the batch as a retry of one that is already in the log."""
         if not draft.has_producer:
             return False
@@ -230,23 +230,23 @@ class LocalPartition:
             return None
         waiter: Future[None] = asyncio.get_running_loop().create_future()
         self._waiter_count += 1
-        heapq.heappush(self._waiters, (end, self._waiter_count, waiter))
+        heapq.heappush(self._commit_waiters, (end, self._waiter_count, waiter))
         return waiter
 
-    def _release_waiters(self) -> None:
-        while self._waiters and self.group.is_established_leader:
-            end, _, waiter = self._waiters[0]
+    def _release_commit_waiters(self) -> None:
+        while self._commit_waiters and self.group.is_established_leader:
+            end, _, waiter = self._commit_waiters[0]
             if end > self.group.commit_end:
                 return
-            heapq.heappop(self._waiters)
+            heapq.heappop(self._commit_waiters)
             if not waiter.done():
                 waiter.set_result(None)
 
-    def _fail_waiters(self, term: Term) -> None:
-        for _, _, waiter in self._waiters:
+    def _fail_commit_waiters(self, term: Term) -> None:
+        for _, _, waiter in self._commit_waiters:
             if not waiter.done():
                 waiter.set_exception(LeadershipLost(self.group.creation.group_id, term))
-        self._waiters.clear()
+        self._commit_waiters.clear()
 
     # Reading.
 
@@ -284,14 +284,16 @@ class LocalPartition:
         )
         if offset < self.start or beyond:
             raise OffsetOutOfRange(offset, self.start, end)
-        if offset >= end or (not self.group.is_established_leader and self._may_miss_removals()):
+        if offset >= end or (
+            not self.group.is_established_leader and self._has_uncommitted_removals()
+        ):
             return False
         if uncommitted or (held_at := self.open_transaction_offset) is None or offset < held_at:
             return True
         # Nothing wakes a reader when the log's state is rebuilt, so its read must tell it to retry.
         return not self.log.segment_log.state.exact
 
-    def _may_miss_removals(self) -> bool:
+    def _has_uncommitted_removals(self) -> bool:
         """Return whether this leader's log has a trim or cleaning order that may not be committed yet.
 
         A new leader must not serve records that such an entry may already have removed.
@@ -326,7 +328,7 @@ class LocalPartition:
         is set, the batches end at `open_transaction_offset`, and aborted ones have no records.
         """
         try:
-            records, end, transactions = self._reader_view_at(offset, uncommitted)
+            records, end, transactions = self._prepare_read_at(offset, uncommitted)
             return records.read_nowait(offset, end, max_bytes, transactions)
         except OffsetOutOfRange:
             raise OffsetOutOfRange(offset, self.start, self.readable_end) from None
@@ -334,12 +336,12 @@ class LocalPartition:
     async def read(self, offset: Offset, max_bytes: int, *, uncommitted: bool = False) -> bytes:
         """Read like `read_nowait`, from disk if necessary. Raises LogCorrupt, OffsetOutOfRange."""
         try:
-            records, end, transactions = self._reader_view_at(offset, uncommitted)
+            records, end, transactions = self._prepare_read_at(offset, uncommitted)
             return await records.read(offset, end, max_bytes, transactions)
         except OffsetOutOfRange:
             raise OffsetOutOfRange(offset, self.start, self.readable_end) from None
 
-    def _reader_view_at(
+    def _prepare_read_at(
         self, offset: Offset, uncommitted: bool
     ) -> tuple[StoredRecords, Position, LogTransactions | None]:
         """Return what a read at this offset needs: the records, where to stop, and the transactions.
@@ -391,24 +393,24 @@ class LocalPartition:
         """
         while True:
             if self.is_leader:
-                self._check_established()
+                self._check_established_leader()
             if self.log.orders:
                 _, ordered = self.log.records.start(self.group.start, self.group.commit_end)
                 if ordered is not None:
                     return ordered
-            if (start := self.group.start) == self._data_start[0]:
-                return self._data_start[1]
+            if (start := self.group.start) == self._cached_data_start[0]:
+                return self._cached_data_start[1]
             try:
-                self._data_start = start, Offset(await self.log.data_end_before(start))
+                self._cached_data_start = start, Offset(await self.log.data_end_before(start))
             except (LogCorrupt, OffsetOutOfRange, OSError):
                 # Damaged deleted data must not stop readers.
-                self._data_start = start, self.creation.offset_at(start)
+                self._cached_data_start = start, self.creation.offset_at(start)
 
     # Looking up. Unless stated otherwise, a result was true at some moment during the call.
 
     def first_offset(self) -> Offset:
         """Return the log's start offset. Raises OFFSET_NOT_AVAILABLE."""
-        self._check_established()  # A new leader may not have applied the last trim yet.
+        self._check_established_leader()  # A new leader may not have applied the last trim yet.
         return self.start
 
     async def last_offset(self) -> Offset:
@@ -416,7 +418,7 @@ class LocalPartition:
 
         Raises OFFSET_NOT_AVAILABLE or TimeoutError.
         """
-        self._check_established()
+        self._check_established_leader()
         async with asyncio.timeout(BARRIER_TIMEOUT_S):
             return self.creation.offset_at(await self.group.read_barrier())
 
@@ -459,7 +461,7 @@ class LocalPartition:
         itself with the latest timestamp in the object store, so that the lag stays visible. Raises
         OFFSET_NOT_AVAILABLE.
         """
-        self._check_established()
+        self._check_established_leader()
         at = max(offset, self.start)
         end = self.readable_end
         tier = self.log.orders[-1].tier if self.log.orders else None
@@ -474,10 +476,10 @@ class LocalPartition:
         self, offset: Offset, timestamp_ms: int | None = None
     ) -> tuple[Offset, int] | None:
         if (records := self.log.records).orders:
-            records.check_no_gap()
+            records.check_history_reaches_log()
         return await records.find_first_record(offset, self.group.commit_end, timestamp_ms)
 
-    def _check_established(self) -> None:
+    def _check_established_leader(self) -> None:
         if not self.group.is_established_leader:
             raise StreamlogError(
                 Reason.OFFSET_NOT_AVAILABLE,
@@ -514,7 +516,7 @@ class LocalPartition:
     def close(self) -> None:
         """Mark the replica as removed from this node, and wake everything that waits for it."""
         self.removed = True
-        self._fail_waiters(self.group.term)
+        self._fail_commit_waiters(self.group.term)
         self.notify_watchers()
 
     @property
@@ -533,20 +535,20 @@ class LocalPartition:
         """Notify the watchers, and fail the waiting appends if this node no longer leads."""
         del leader
         if role is not Role.LEADER:
-            self._fail_waiters(term)
+            self._fail_commit_waiters(term)
         self.notify_watchers()
 
     def on_leadership_established(self, term: Term) -> None:
         """Complete the appends and other requests that waited for a new leader's first commit."""
         del term
-        self._release_waiters()
+        self._release_commit_waiters()
         self.notify_watchers()
 
     def on_commit_advanced(self, end: Position) -> None:
         """Complete the requests that waited for this commit, and wake the partition's readers."""
         del end
-        if self._waiters:
-            self._release_waiters()
+        if self._commit_waiters:
+            self._release_commit_waiters()
         if self._watchers:
             self.notify_watchers()
 
@@ -555,7 +557,7 @@ class LocalPartition:
 
         A forced recovery can change that offset even if the log's start stays the same.
         """
-        self._data_start = (Position(0), Offset(0))
+        self._cached_data_start = (Position(0), Offset(0))
 
     def on_membership_changed(self, membership: Membership, committed: bool) -> None:
         """Do nothing, because membership does not concern readers and writers."""

@@ -92,7 +92,7 @@ class LocalPartitions(CallerBoundService):
                 )
         return self._not_leader_error(partition.group.creation.group_id)
 
-    def drop_removed(self, group_id: GroupId) -> None:
+    def close_if_replica_removed(self, group_id: GroupId) -> None:
         """Close the partition of this Raft group, if its replica was removed from this node."""
         partition = self._partitions.get(group_id)
         if partition is not None and self._host.groups.get(group_id) is not partition.group:

@@ -35,7 +35,7 @@ KEEP_AT_LEADER_S: Final = 30.0
 
 
 @dataclass(slots=True)
-class _ReaderRoute:
+class _RedirectState:
     """When one reader of a partition was last sent to a follower, and how long it stays at the leader."""
 
     redirected_s: float | None = None
@@ -50,7 +50,7 @@ class _ReaderRoute:
 class ReaderRedirects:
     """Remembers, for one consumer's stream or connection, when it was redirected to followers."""
 
-    routes: WeakKeyDictionary[LocalPartition, _ReaderRoute] = field(
+    routes: WeakKeyDictionary[LocalPartition, _RedirectState] = field(
         default_factory=WeakKeyDictionary
     )
     refusals: int = 0
@@ -73,9 +73,9 @@ class RackRouter:
         self._host = host
         self._calls = calls
         self._tasks = tasks
-        self._streams: dict[NodeId, WatermarkStream] = {}
+        self._watermark_streams: dict[NodeId, WatermarkStream] = {}
 
-    def redirect(
+    def choose_redirect_node(
         self,
         partition: LocalPartition,
         offset: int,
@@ -87,9 +87,9 @@ class RackRouter:
         now_s = asyncio.get_running_loop().time()
         route = reader.routes.get(partition)
         if route is None or now_s - (route.redirected_s or now_s) >= QUICK_RETURN_S:
-            route = reader.routes[partition] = _ReaderRoute()
+            route = reader.routes[partition] = _RedirectState()
         elif route.redirected_s is not None:
-            route = reader.routes[partition] = _ReaderRoute(
+            route = reader.routes[partition] = _RedirectState(
                 None, KEEP_AT_LEADER_S, now_s + route.keep_s
             )
         if now_s < route.kept_until_s or not partition.group.is_established_leader:
@@ -129,13 +129,13 @@ class RackRouter:
             or not self._includes_this_node(self._replicas_in_rack(rack, partition))
         ):
             return None
-        stream = self._streams.get(leader)
+        stream = self._watermark_streams.get(leader)
         if stream is None or stream.is_closed:
             stream = WatermarkStream()
             channel = self._calls.connect(leader)
             if channel is None or not self._tasks.start(stream.run(channel), "watermarks"):
                 return None
-            self._streams[leader] = stream
+            self._watermark_streams[leader] = stream
         return stream.follow(partition)
 
     def may_serve(self, follower: ServingFollower, offset: int, rack: str) -> bool:

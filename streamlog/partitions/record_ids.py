@@ -43,14 +43,14 @@ EXPIRY_INTERVAL_MS: Final = 1_000
 """The interval between expiry rounds. Ids are kept this much longer, in case a clock steps back."""
 
 
-class StoredIds(NamedTuple):
+class StoredRecordIds(NamedTuple):
     """The ids of consecutive records of one stored batch."""
 
     ids: Sequence[bytes]
     base_offset: int
     append_time_ms: int
     holder: str
-    """The user, or the `topic_holder`, whose share of the memory these ids count against."""
+    """The user, or the `quota_owner_for_topic`, whose share of the memory these ids count against."""
 
 
 @dataclass(slots=True)
@@ -66,12 +66,12 @@ class RecordIdIndex:
     """The reason why the index cannot be used yet, or None if it is ready."""
     positions: dict[bytes, tuple[int, int]] = field(default_factory=dict)
     """The offset and append time of each record id."""
-    batches: deque[StoredIds] = field(default_factory=deque)
+    batches: deque[StoredRecordIds] = field(default_factory=deque)
     shares: SharedLimit = field(default_factory=lambda: SharedLimit(PARTITION_IDS_MAX))
     """Counts the ids in `batches`."""
 
 
-def topic_holder(topic_id: int) -> str:
+def quota_owner_for_topic(topic_id: int) -> str:
     """Return a stand-in for a user name, for charging record ids to a topic's share of the memory.
 
     It is used if the user who wrote the records is unknown. It never equals a valid user name.
@@ -93,8 +93,8 @@ class RecordIdIndexes:
         self._worker = worker
         self._tasks = tasks
         self._indexes: dict[LocalPartition, RecordIdIndex] = {}
-        self._reads = asyncio.Semaphore(READS_AT_ONCE)
-        self._shares = SharedLimit(NODE_IDS_MAX)
+        self._log_read_limit = asyncio.Semaphore(READS_AT_ONCE)
+        self._memory_shares = SharedLimit(NODE_IDS_MAX)
 
     def index(self, partition: LocalPartition, since_ms: int) -> RecordIdIndex:
         """Return the record ids stored since `since_ms` in a partition that this node leads.
@@ -124,32 +124,32 @@ class RecordIdIndexes:
 
         `holder` is the user or topic whose share of the memory the ids would use.
         """
-        for shares in (index.shares, self._shares):
+        for shares in (index.shares, self._memory_shares):
             if not shares.may_take(holder, count):
-                return self._no_room_error(index, count, shares.explain_refusal(holder))
+                return self._no_room_error(index, count, shares.describe_user_share(holder))
         return None
 
     def _no_room_error(self, index: RecordIdIndex, count: int, share: str = "") -> StreamlogError:
         return StreamlogError(
             Reason.OVERLOADED,
             f"no room for {count} more record ids: the partition has {index.shares.used} of"
-            f" {PARTITION_IDS_MAX}, its leader {self._shares.used} of {NODE_IDS_MAX}{share};"
+            f" {PARTITION_IDS_MAX}, its leader {self._memory_shares.used} of {NODE_IDS_MAX}{share};"
             " wait, or shorten deduplication.window.ms",
             retry_after_ms=EXPIRY_INTERVAL_MS,
         )
 
-    def add(self, index: RecordIdIndex, batch: StoredIds) -> None:
+    def add(self, index: RecordIdIndex, batch: StoredRecordIds) -> None:
         """Add the ids of a batch. Batches must be added in log order."""
         for offset, record_id in enumerate(batch.ids, batch.base_offset):
             index.positions[record_id] = offset, batch.append_time_ms
         index.batches.append(batch)
         index.shares.take(batch.holder, len(batch.ids))
-        self._shares.take(batch.holder, len(batch.ids))
+        self._memory_shares.take(batch.holder, len(batch.ids))
 
     async def _maintain_index(self, partition: LocalPartition, index: RecordIdIndex) -> None:
         try:
             await self._load_index(partition, index)
-            while self._is_current(partition, index):
+            while self._is_index_current(partition, index):
                 await self._wait_and_expire_ids(partition, index)
         except (
             ReplicationError,
@@ -161,46 +161,48 @@ class RecordIdIndexes:
             await asyncio.sleep(EXPIRY_INTERVAL_MS / 1_000)
         finally:
             for holder, count in index.shares.holdings().items():
-                self._shares.release(holder, count)
+                self._memory_shares.release(holder, count)
             if self._indexes.get(partition) is index:
                 del self._indexes[partition]
 
-    def _is_current(self, partition: LocalPartition, index: RecordIdIndex) -> bool:
+    def _is_index_current(self, partition: LocalPartition, index: RecordIdIndex) -> bool:
         leads = partition.is_leader and partition.group.term == index.term
         return leads and self._indexes.get(partition) is index
 
     async def _load_index(self, partition: LocalPartition, index: RecordIdIndex) -> None:
         end = partition.log.end.end
-        holder = topic_holder(partition.topic_id)
+        holder = quota_owner_for_topic(partition.topic_id)
         records = partition.log.records
         end_offset = partition.creation.offset_at(end)
-        records.check_no_gap()
-        async with self._reads:
+        records.check_history_reaches_log()
+        async with self._log_read_limit:
             # Records stay out of the object store for as long as their ids count.
-            start = max(partition.start, records.last_order.tier_end)
+            start = max(partition.start, records.last_cleaning_order.tier_end)
             first = await records.find_first_record(start, end, index.since_ms)
         at = first[0] if first else end_offset
         while at < end_offset:
-            async with self._reads:
+            async with self._log_read_limit:
                 frames = await records.read_local(max(at, partition.start), end, READ_BYTES)
                 batches, at = await self._worker.run(
                     partial(_read_stored_ids, frames, end_offset, holder)
                 )
             batches = [each for each in batches if each.append_time_ms > index.since_ms]
             count = sum(len(each.ids) for each in batches)
-            while self._is_current(partition, index) and not self._can_load(index, count, holder):
+            while self._is_index_current(partition, index) and not self._has_room_to_load(
+                index, count, holder
+            ):
                 index.refusal = self._no_room_error(index, count)
                 await self._wait_and_expire_ids(partition, index)
-            if not self._is_current(partition, index):
+            if not self._is_index_current(partition, index):
                 return
             for batch in batches:
                 self.add(index, batch)
         index.refusal = None
 
-    def _can_load(self, index: RecordIdIndex, count: int, holder: str) -> bool:
+    def _has_room_to_load(self, index: RecordIdIndex, count: int, holder: str) -> bool:
         # The former leader may have given the partition's reserve to several users.
         within_partition = index.shares.used + count <= limit_with_reserve(PARTITION_IDS_MAX)
-        return within_partition and self._shares.may_take(holder, count)
+        return within_partition and self._memory_shares.may_take(holder, count)
 
     async def _wait_and_expire_ids(self, partition: LocalPartition, index: RecordIdIndex) -> None:
         await asyncio.sleep(EXPIRY_INTERVAL_MS / 1_000)
@@ -214,7 +216,7 @@ class RecordIdIndexes:
                 if index.positions[record_id][0] == offset:  # Else it was stored again since.
                     del index.positions[record_id]
             index.shares.release(holder, len(ids))
-            self._shares.release(holder, len(ids))
+            self._memory_shares.release(holder, len(ids))
             if (forgotten := forgotten + len(ids)) >= IDS_PER_BATCH_MAX:
                 forgotten = 0
                 await asyncio.sleep(0)
@@ -222,14 +224,16 @@ class RecordIdIndexes:
             index.positions.clear()  # A dict does not shrink by itself.
 
 
-def ids_of(record_set: RecordSet) -> tuple[bytes, ...]:
+def valid_record_ids(record_set: RecordSet) -> tuple[bytes, ...]:
     """Return the records' ids, or nothing if any is invalid or there are too many."""
     records = record_set.records
     ids = tuple(each.record_id for each in records) if len(records) <= IDS_PER_BATCH_MAX else ()
     return ids if all(1 <= len(each) <= ID_BYTES_MAX for each in ids) else ()
 
 
-def _read_stored_ids(frames: bytes, end: Offset, holder: str) -> tuple[list[StoredIds], Offset]:
+def _read_stored_ids(
+    frames: bytes, end: Offset, holder: str
+) -> tuple[list[StoredRecordIds], Offset]:
     """Return the record ids in stored frames, and the offset at which to continue reading.
 
     Reading stops early once there are as many ids as the event loop may index at once. If `frames` is
@@ -244,13 +248,15 @@ def _read_stored_ids(frames: bytes, end: Offset, holder: str) -> tuple[list[Stor
             payload = header.payload(frames, position)
             size_bytes = header.uncompressed_bytes
             record_set = decode_payload(payload, header.codec, size_bytes, decompressor)
-            ids = ids_of(record_set)
+            ids = valid_record_ids(record_set)
             deltas = offset_deltas(header, record_set.records)
             start = 0
             while start < len(ids):
                 stop = end_of_consecutive_run(deltas, start)
                 base = header.base_offset + deltas[start]
-                batches.append(StoredIds(ids[start:stop], base, header.max_timestamp_ms, holder))
+                batches.append(
+                    StoredRecordIds(ids[start:stop], base, header.max_timestamp_ms, holder)
+                )
                 start = stop
             if (count := count + len(ids)) >= IDS_PER_BATCH_MAX:
                 break

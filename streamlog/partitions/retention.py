@@ -28,7 +28,11 @@ from streamlog.cluster.cluster import Cluster
 from streamlog.cluster.metadata.state import Topic
 from streamlog.model.errors import StreamlogError
 from streamlog.partitions import transactions
-from streamlog.partitions.cleaning_plan import cleanable_end, next_order, order_to_remove_aborted
+from streamlog.partitions.cleaning_plan import (
+    cleanable_end,
+    next_cleaning_order,
+    order_to_remove_aborted,
+)
 from streamlog.partitions.orders import start_offset
 from streamlog.partitions.partitions import LocalPartitions
 from streamlog.partitions.tiering.service import TieringScheduler
@@ -96,7 +100,7 @@ class RetentionEnforcer:
         self._clock = clock
         self.removed_offsets = 0
         """The total by which this node has advanced log start offsets as a leader."""
-        self.gather_holds: Callable[[], Awaitable[Holds | None]] = _no_holds
+        self.gather_holds: Callable[[], Awaitable[Holds | None]] = _no_held_offsets
         """Returns the holds of all queues, or None if they are not known."""
         self.postponed: dict[GroupId, CleaningPostponement] = {}
         """The partitions led here whose cleaning the last round could not order."""
@@ -145,30 +149,32 @@ class RetentionEnforcer:
         if age_ms != UNLIMITED:  # The next leader reads the ids from the log.
             age_ms = max(age_ms, config.deduplication_window_ms)
         policy = RetentionPolicy(age_ms, config.effective_retention_bytes)
-        extents = await log.records.extents(policy, now_ms)
+        extents = await log.records.extents_for_retention(policy, now_ms)
         if not extents or not group.is_established_leader or config.restore_in_progress:
             return
-        extents = [*self._tiering.extents(group, now_ms), *extents]
+        extents = [*self._tiering.extents_for_retention(group, now_ms), *extents]
         start = min(Position(first_retained_offset(extents, 0, policy, now_ms)), group.commit_end)
         if start > max(group.start, log.start.end) or (
             group.creation.offset_at(start) > start_offset(group)
         ):
-            await self._delete_below(start, group, topic, holds)
+            await self._delete_records_below(start, group, topic, holds)
         if certain_ms is not None and (config.is_compacted or config.merge_batches):
-            await self._order_cleaning(group, topic, holds, now_ms)
+            await self._issue_cleaning_order_if_due(group, topic, holds, now_ms)
         elif config.is_compacted or config.merge_batches:
             self._postpone_cleaning(group, CleaningObstacle.CLOCK)
         table = log.records.transactions
         if table is not None and table.aborted_count >= transactions.ABORTED_TO_CLEAN:
             orders = self._partitions.find_leader_in_topic(topic, group.creation.partition).orders
-            await orders.issue_order(partial(order_to_remove_aborted, table.aborted_ends()))
+            await orders.issue_order(
+                partial(order_to_remove_aborted, table.abort_marker_positions())
+            )
 
     def _postpone_cleaning(self, group: ReplicatedGroup, cause: CleaningObstacle) -> None:
         before = self.postponed.get(group_id := group.creation.group_id)
         since_ms = before.since_ms if before else self._clock.monotonic_ms()
         self._postponed_this_round[group_id] = CleaningPostponement(cause, since_ms)
 
-    async def _delete_below(
+    async def _delete_records_below(
         self, start: Position, group: ReplicatedGroup, topic: Topic, holds: _GetHolds
     ) -> None:
         if (kept := await holds(topic)) is None:
@@ -192,7 +198,7 @@ class RetentionEnforcer:
             },
         )
 
-    async def _order_cleaning(
+    async def _issue_cleaning_order_if_due(
         self, group: ReplicatedGroup, topic: Topic, holds: _GetHolds, now_ms: int
     ) -> None:
         """Order the partition's next cleaning if one is due, and the leader has finished the last."""
@@ -200,7 +206,7 @@ class RetentionEnforcer:
         config = topic.config
         term = group.term
         records = cast("GroupLog", group.log).records
-        if is_cleaning_due(records, last := records.last_order):
+        if is_cleaning_due(records, last := records.last_cleaning_order):
             return
         if config.is_compacted and last.tier_end > last.start:
             self._postpone_cleaning(group, CleaningObstacle.TIER)
@@ -209,14 +215,14 @@ class RetentionEnforcer:
         def plan(
             extents: list[SegmentExtent], first_held_offset: int | None, base: CleaningOrder
         ) -> CleaningOrder | None:
-            if group.term != term or records.last_order is not last:
+            if group.term != term or records.last_cleaning_order is not last:
                 return None
             end = cleanable_end(base, extents, creation, config, now_ms, first_held_offset)
             tombstone = records.history.first_tombstone
             data_end = records.segments.state.data_end
-            return next_order(base, end, tombstone, data_end, creation, config, now_ms)
+            return next_cleaning_order(base, end, tombstone, data_end, creation, config, now_ms)
 
-        if plan(await records.extents(_KEEP_ALL, now_ms), None, last) is None:
+        if plan(await records.extents_for_retention(_KEEP_ALL, now_ms), None, last) is None:
             return
         if (kept := await holds(topic)) is None:
             is_current = self._cluster.has_current_metadata
@@ -228,7 +234,7 @@ class RetentionEnforcer:
             kept.get((topic.topic_id, creation.partition)) if config.is_compacted else None
         )
         # Look again, because an order frees the most if it follows the last entry that it covers.
-        extents = await records.extents(_KEEP_ALL, now_ms)
+        extents = await records.extents_for_retention(_KEEP_ALL, now_ms)
         due_end = partial(cleanable_end, last, extents, creation, config, now_ms)
         if first_held_offset is not None and due_end() and not due_end(first_held_offset):
             self._postpone_cleaning(group, CleaningObstacle.QUEUE)
@@ -236,5 +242,5 @@ class RetentionEnforcer:
         await orders.issue_order(partial(plan, extents, first_held_offset))
 
 
-async def _no_holds() -> Holds:
+async def _no_held_offsets() -> Holds:
     return {}

@@ -42,7 +42,7 @@ REMEMBERED_MARKERS_MAX: Final = 64
 """A leader remembers the latest marker of this many producers, only to speed up coordinator queries."""
 
 
-class _Replica(Protocol):
+class _TransactionPartition(Protocol):
     """The parts of a `LocalPartition` that its transactions use."""
 
     group: ReplicatedGroup
@@ -90,7 +90,7 @@ class CoordinatorQueries:
                 )
             return serial
 
-    def invalidate(self, producer_id: int) -> None:
+    def invalidate_queries(self, producer_id: int) -> None:
         """Make the pending queries about a producer fail, because one of its transactions has ended."""
         self._open_queries.pop(producer_id, None)
         self._latest_markers.pop(producer_id, None)
@@ -106,7 +106,7 @@ class CoordinatorQueries:
 
         A nonzero result proves that no later transaction of the producer has ended in this partition. A
         later one begins only after the recorded marker is stored. An earlier leader therefore cannot
-        have received its marker, and this leader would have called `invalidate`.
+        have received its marker, and this leader would have called `invalidate_queries`.
         """
         term, serial = self._latest_markers.get(producer_id, (0, 0))
         return serial if term == self._group.term else 0
@@ -132,7 +132,7 @@ class PartitionTransactions:
 
     __slots__ = ("_partition", "coordinator_queries")
 
-    def __init__(self, partition: _Replica) -> None:
+    def __init__(self, partition: _TransactionPartition) -> None:
         self._partition = partition
         self.coordinator_queries = CoordinatorQueries(partition.group)
 
@@ -205,13 +205,13 @@ class PartitionTransactions:
 
         async def question() -> int:
             serial = await ask_coordinator()
-            await self._abort_earlier(producer_id, serial)
+            await self._abort_earlier_transaction(producer_id, serial)
             return serial
 
-        self._check_room()
+        self._check_transaction_limits()
         serial = await self.coordinator_queries.ask(producer_id, question)
         if producer_id not in self.table().open:
-            self._check_room()
+            self._check_transaction_limits()
             self._propose(
                 TransactionBegin(
                     producer_id=producer_id,
@@ -228,14 +228,14 @@ class PartitionTransactions:
         transaction has no batch here, or has already ended.
         """
         partition = self._partition
-        self.coordinator_queries.invalidate(producer_id)
+        self.coordinator_queries.invalidate_queries(producer_id)
         found = self.table().open.get(producer_id)
         if found is not None and found.serial == serial:
             self._write_marker(found, commit=commit)
             self.coordinator_queries.record_marker(producer_id, serial)
         else:
             await partition.last_offset()  # A deposed leader would not know what is open.
-            await self._abort_earlier(producer_id, serial)
+            await self._abort_earlier_transaction(producer_id, serial)
         if (committed := partition.when_position_committed(partition.log.end.end)) is not None:
             await committed
 
@@ -245,7 +245,7 @@ class PartitionTransactions:
         if self.table().open.get(abandoned.producer_id) == abandoned:
             await self.end(abandoned.producer_id, abandoned.serial, commit=commit)
 
-    async def _abort_earlier(self, producer_id: int, serial: int) -> None:
+    async def _abort_earlier_transaction(self, producer_id: int, serial: int) -> None:
         """Abort the producer's open transaction if it is older than the one with the number `serial`.
 
         Such a transaction stays open if a forced recovery has lost its marker.
@@ -272,7 +272,7 @@ class PartitionTransactions:
         proposal = partition.group.propose_control(draft, gather=isinstance(body, TransactionBegin))
         proposal.committed.add_done_callback(_ignore_result)
 
-    def _check_room(self) -> None:
+    def _check_transaction_limits(self) -> None:
         table = self.table()
         number = self._partition.number
         if len(table.open) >= OPEN_TRANSACTIONS_MAX:

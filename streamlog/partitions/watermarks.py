@@ -84,8 +84,8 @@ class ServingFollower:
         self.term = partition.group.term
         self.start = self.end = self.data_end = self.required_below = 0
         self._is_closed = False
-        self._due_end = 0
-        self._due_s = 0.0
+        self._end_to_reach = 0
+        self._catch_up_deadline_s = 0.0
 
     def may_serve(self, offset: int) -> bool:
         """Return whether this follower may serve a consumer at this offset.
@@ -110,10 +110,10 @@ class ServingFollower:
     def is_lagging(self) -> bool:
         """Return whether this follower has failed to reach its leader's high watermark in LAG_S_MAX."""
         now_s = asyncio.get_running_loop().time()
-        if self.partition.readable_end >= self._due_end:
-            self._due_end = self.end
-            self._due_s = now_s + LAG_S_MAX
-        return now_s >= self._due_s
+        if self.partition.readable_end >= self._end_to_reach:
+            self._end_to_reach = self.end
+            self._catch_up_deadline_s = now_s + LAG_S_MAX
+        return now_s >= self._catch_up_deadline_s
 
     def close(self) -> None:
         """Stop serving, and send the readers back to the leader."""
@@ -158,7 +158,7 @@ class WatermarkStream:
         try:
             with suppress(CallFailed, DecodeError, TimeoutError):
                 stream = channel.stream(f"/{SERVICE}/Watermarks")
-                while self._is_used() and await self._poll_leader(stream):
+                while self._has_recent_readers() and await self._poll_leader(stream):
                     with suppress(TimeoutError):
                         async with asyncio.timeout(INTERVAL_S):
                             await self._poll_requested.wait()
@@ -169,7 +169,7 @@ class WatermarkStream:
             self._next_response.set_result(None)
             await channel.close()
 
-    def _is_used(self) -> bool:
+    def _has_recent_readers(self) -> bool:
         if self._loop.time() < self._last_used_s + LINGER_S:
             return True
         self._last_used_s = self._loop.time()

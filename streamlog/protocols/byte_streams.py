@@ -51,16 +51,16 @@ class _MessageByteStream:
         self.buffer = bytearray()
         self.received_bytes = 0
         self.on_writable: Callable[[], None] | None = None
-        self._unsent = bytearray()
-        self._data_written = Wakeup()
+        self._send_buffer = bytearray()
+        self._sender_wakeup = Wakeup()
         self._wanted_bytes = 0
-        self._data_requested = Wakeup()
-        self._data_arrived = Wakeup()
+        self._receiver_wakeup = Wakeup()
+        self._data_arrived_wakeup = Wakeup()
         self._is_finished = self.is_closed = self.is_paused = False
 
     @property
     def unsent_bytes(self) -> int:
-        return len(self._unsent)
+        return len(self._send_buffer)
 
     def claim(self, user: str) -> bool:
         del user  # Such a network has no limit on connections.
@@ -69,8 +69,8 @@ class _MessageByteStream:
     async def fill(self, size: int) -> bool:
         self._wanted_bytes = size
         while len(self.buffer) < size and not self.is_closed:
-            self._data_requested.notify()
-            await self._data_arrived.wait()
+            self._receiver_wakeup.notify()
+            await self._data_arrived_wakeup.wait()
         return len(self.buffer) >= size
 
     async def receive_all(self) -> None:
@@ -82,30 +82,30 @@ class _MessageByteStream:
             while (piece := await self._stream.receive()) is not None:
                 self.buffer += piece
                 self.received_bytes += len(piece)
-                self._data_arrived.notify()
+                self._data_arrived_wakeup.notify()
                 while len(self.buffer) >= self._wanted_bytes + PIECE_BYTES_MAX:
                     self.is_paused = True
-                    await self._data_requested.wait()
+                    await self._receiver_wakeup.wait()
                 self.is_paused = False
         self.is_closed = True
-        self._data_arrived.notify()
+        self._data_arrived_wakeup.notify()
 
     def write(self, data: bytes) -> bool:
-        self._unsent += data
-        self._data_written.notify()
-        return len(self._unsent) <= PIECE_BYTES_MAX
+        self._send_buffer += data
+        self._sender_wakeup.notify()
+        return len(self._send_buffer) <= PIECE_BYTES_MAX
 
     def finish(self) -> None:
         self._is_finished = True
-        self._data_written.notify()
+        self._sender_wakeup.notify()
 
     async def send_all(self) -> None:
         with suppress(CallFailed):
-            while self._unsent or not self._is_finished:
-                if not (piece := bytes(self._unsent[:PIECE_BYTES_MAX])):
-                    await self._data_written.wait()
+            while self._send_buffer or not self._is_finished:
+                if not (piece := bytes(self._send_buffer[:PIECE_BYTES_MAX])):
+                    await self._sender_wakeup.wait()
                     continue
                 await self._stream.send(piece)
-                del self._unsent[: len(piece)]
-                if not self._unsent and self.on_writable is not None:
+                del self._send_buffer[: len(piece)]
+                if not self._send_buffer and self.on_writable is not None:
                     self.on_writable()

@@ -17,7 +17,7 @@ from streamlog.access.audit import caller_host
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.log_limit import LogRateLimiter
 from streamlog.model.settings.live import LiveSettings
-from streamlog.serving.turns import oldest_of_busiest
+from streamlog.serving.turns import oldest_client_of_busiest_address
 
 CONNECTIONS_BEFORE_LOGIN_MAX: Final = 1_000
 """The limit on connections that have not logged in.
@@ -73,9 +73,9 @@ class ConnectionTracker:
         self._login_wait_since_ms: dict[TrackedConnection, float] = {}
         """All connections, with the time at which each was opened or was last seen queued."""
         self._queued_logins: dict[TrackedConnection, None] = {}
-        self._before_login: dict[TrackedConnection, str] = {}
+        self._unauthenticated_connections: dict[TrackedConnection, str] = {}
         """Connections and their addresses, oldest first. Some may have logged in since."""
-        self._log_limit = LogRateLimiter(lambda: clock.monotonic_ms() / 1_000)
+        self._log_rate_limiter = LogRateLimiter(lambda: clock.monotonic_ms() / 1_000)
         self._is_stopping = False
 
     @contextmanager
@@ -84,19 +84,19 @@ class ConnectionTracker:
         self._login_wait_since_ms[connection] = self._clock.monotonic_ms()
         if connection.must_log_in:
             self._evict_if_at_limit()
-            self._before_login[connection] = caller_host(connection.call)
+            self._unauthenticated_connections[connection] = caller_host(connection.call)
         try:
             yield
         finally:
             del self._login_wait_since_ms[connection]
             self._queued_logins.pop(connection, None)
-            self._before_login.pop(connection, None)
+            self._unauthenticated_connections.pop(connection, None)
 
-    async def run_sweeps(self, interval_ms: int) -> None:
+    async def check_timeouts_periodically(self, interval_ms: int) -> None:
         """Check the time limits of all connections at this interval, until cancelled."""
         await run_periodically(self._check_all_timeouts, lambda: interval_ms)
 
-    def close_revoked(self) -> None:
+    def close_revoked_connections(self) -> None:
         """Close the connections whose login is no longer valid. Call this when users change."""
         for connection in self._login_wait_since_ms:
             try:
@@ -112,7 +112,7 @@ class ConnectionTracker:
 
     def may_log(self, call: IncomingCall, reason: str) -> bool:
         """Return whether to log a client's error. A rate limit keeps retries from flooding the log."""
-        return not self._is_stopping and self._log_limit.allows(caller_host(call), reason)
+        return not self._is_stopping and self._log_rate_limiter.allows(caller_host(call), reason)
 
     def _update_login_stage(self, connection: TrackedConnection) -> None:
         """Stop counting a connection toward the limit on connections without a login, if possible.
@@ -120,23 +120,23 @@ class ConnectionTracker:
         That is possible once the client has logged in, or waits for the node to check its credentials.
         """
         if not connection.must_log_in:
-            self._before_login.pop(connection, None)
+            self._unauthenticated_connections.pop(connection, None)
             self._queued_logins.pop(connection, None)
         elif self._is_login_queued(connection.call) and (
             connection in self._queued_logins or len(self._queued_logins) < QUEUED_LOGINS_MAX
         ):
-            self._before_login.pop(connection, None)
+            self._unauthenticated_connections.pop(connection, None)
             self._queued_logins[connection] = None
             self._login_wait_since_ms[connection] = self._clock.monotonic_ms()
 
     def _evict_if_at_limit(self) -> None:
         """Close one connection without a login, if there are CONNECTIONS_BEFORE_LOGIN_MAX of them."""
-        if len(self._before_login) >= CONNECTIONS_BEFORE_LOGIN_MAX:
-            for connection in list(self._before_login):
+        if len(self._unauthenticated_connections) >= CONNECTIONS_BEFORE_LOGIN_MAX:
+            for connection in list(self._unauthenticated_connections):
                 self._update_login_stage(connection)
-        if len(self._before_login) >= CONNECTIONS_BEFORE_LOGIN_MAX:
-            oldest = oldest_of_busiest(self._before_login)
-            del self._before_login[oldest]
+        if len(self._unauthenticated_connections) >= CONNECTIONS_BEFORE_LOGIN_MAX:
+            oldest = oldest_client_of_busiest_address(self._unauthenticated_connections)
+            del self._unauthenticated_connections[oldest]
             why = f"{CONNECTIONS_BEFORE_LOGIN_MAX} connections have not logged in"
             oldest.close(StreamlogError(Reason.OVERLOADED, why))
 
@@ -147,7 +147,10 @@ class ConnectionTracker:
                 await asyncio.sleep(0)
             now_ms = self._clock.monotonic_ms()
             for connection in connections[start : start + CHECKS_PER_TURN]:
-                if connection in self._before_login or connection in self._queued_logins:
+                if (
+                    connection in self._unauthenticated_connections
+                    or connection in self._queued_logins
+                ):
                     self._check_login_timeout(connection, now_ms)
                 if connection in self._login_wait_since_ms:
                     connection.check_timeouts(now_ms)

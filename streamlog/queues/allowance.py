@@ -53,9 +53,9 @@ class QueueAllowance:
         self._view = view
         self._limits = limits
         self._user = dispatcher.owner.user
-        self._open_messages = self._readers = 0
+        self._charged_message_count = self._charged_reader_count = 0
 
-    def reevaluate(self) -> None:
+    def update_suspension(self) -> None:
         """Decide whether to suspend the queue, after its definition or the metadata has changed."""
         queue = self._dispatcher
         readers = self._limits.readers
@@ -67,11 +67,11 @@ class QueueAllowance:
         if not held and not readers.may_take(self._user, wanted):
             held = (
                 f"it needs {wanted:,} readers, one for each partition and priority level, and its"
-                f" node has room for {readers.available_to(self._user):,}{readers.explain_refusal(self._user)}"
+                f" node has room for {readers.available_to(self._user):,}{readers.describe_user_share(self._user)}"
             )
         if not held:
             readers.take(self._user, wanted)
-            self._readers = wanted
+            self._charged_reader_count = wanted
         elif not queue.held_reason:
             _LOG.warning("queue_held", extra={"queue": queue.head.name, "reason": held})
         queue.held_reason = held
@@ -84,17 +84,17 @@ class QueueAllowance:
         """
         shares = self._limits.open_messages
         count = self._dispatcher.open_messages.count
-        shares.take(self._user, count - self._open_messages)
-        self._open_messages = count
+        shares.take(self._user, count - self._charged_message_count)
+        self._charged_message_count = count
         self._dispatcher.open_messages.set_limit(
             max(OPEN_MESSAGES_GUARANTEED, count + shares.available_to(self._user))
         )
 
     def release(self) -> None:
         """Stop counting the queue's readers and unfinished messages against the node's limits."""
-        self._limits.open_messages.release(self._user, self._open_messages)
-        self._limits.readers.release(self._user, self._readers)
-        self._open_messages = self._readers = 0
+        self._limits.open_messages.release(self._user, self._charged_message_count)
+        self._limits.readers.release(self._user, self._charged_reader_count)
+        self._charged_message_count = self._charged_reader_count = 0
 
 
 def missing_topic_permission(

@@ -37,13 +37,13 @@ class QueueCommitter:
         clock: Clock,
     ) -> None:
         self._dispatcher = dispatcher
-        self._execute = execute
+        self._commit_change = execute
         self._clock = clock
         self.committed_revision, self._committed_at_ms = dispatcher.head.revision, -inf
         """The last revision that is known to be committed."""
         self.has_ended = self._is_deleted = False
         self.task_failure: BaseException | None = None
-        self._commit_by_ms = inf
+        self._commit_deadline_ms = inf
         self._wakeup = Wakeup()
         self._is_woken = False
         self._callbacks_by_revision: dict[int, dict[Callable[[], None], None]] = {}
@@ -65,13 +65,15 @@ class QueueCommitter:
 
     def request_commit(self, *, at_once: bool = False) -> None:
         """Have the queue's uncommitted changes committed, at once or within LAZY_COMMIT_MS."""
-        if at_once or self._commit_by_ms == inf:
-            self._commit_by_ms = -inf if at_once else self._clock.monotonic_ms() + LAZY_COMMIT_MS
+        if at_once or self._commit_deadline_ms == inf:
+            self._commit_deadline_ms = (
+                -inf if at_once else self._clock.monotonic_ms() + LAZY_COMMIT_MS
+            )
         self.wake()
 
-    def is_due_by(self, time_ms: float) -> bool:
+    def is_commit_planned_before(self, time_ms: float) -> bool:
         """Return whether a commit of the queue's changes is already planned for before this time."""
-        return self._commit_by_ms < time_ms
+        return self._commit_deadline_ms < time_ms
 
     def call_when_committed(self, revision: int, function: Callable[[], None]) -> None:
         """Call the function when this revision is committed, or when the queue ends."""
@@ -112,16 +114,16 @@ class QueueCommitter:
         """Clear the wake-up flag, because the loop's next pass handles all wake-ups so far."""
         self._is_woken = False
 
-    def is_due(self, now_ms: float) -> bool:
+    def is_commit_due(self, now_ms: float) -> bool:
         """Return whether the queue's uncommitted changes must be committed now."""
         if self._dispatcher.open_messages.has_changes:
-            self._commit_by_ms = min(self._commit_by_ms, now_ms + LAZY_COMMIT_MS)
+            self._commit_deadline_ms = min(self._commit_deadline_ms, now_ms + LAZY_COMMIT_MS)
         return self._next_commit_ms() <= now_ms
 
     async def commit(self, change: QueueChange, now_ms: float) -> bool:
         """Commit the dispatcher's latest change, and return whether it was accepted."""
-        self._commit_by_ms = inf
-        if not await self._execute(change):
+        self._commit_deadline_ms = inf
+        if not await self._commit_change(change):
             return False
         self._is_deleted = change.deleted
         self._dispatcher.reservation.on_committed()
@@ -155,4 +157,4 @@ class QueueCommitter:
         cursors_ms = (
             self._committed_at_ms + CURSOR_COMMIT_MS if self._dispatcher.has_moved_cursors else inf
         )
-        return min(self._commit_by_ms, cursors_ms, self._dispatcher.reservation.lapses_at_ms)
+        return min(self._commit_deadline_ms, cursors_ms, self._dispatcher.reservation.lapses_at_ms)

@@ -86,20 +86,20 @@ class ConsumeStreamServer(QueueReceiver):
         self._permit = stream.call.permit
         self._loop = asyncio.get_running_loop()
         self._deliveries: deque[_PendingDelivery] = deque()
-        self._results: deque[_PendingResults] = deque()
-        self._unsent_results = self._request_count = self._awaited_revision = 0
+        self._pending_results: deque[_PendingResults] = deque()
+        self._unsent_result_count = self._request_count = self._awaited_revision = 0
         self._results_timer: asyncio.TimerHandle | None = None
         self._results_due_s = 0.0
         self._writer_wakeup = Wakeup()
         self._reader_wakeup = Wakeup()
         self._credit_epoch = 0
         """How often the stream's credit has ended."""
-        self._last_credit = 0, 0.0
+        self._last_credit_request = 0, 0.0
         """The number of the latest request that gave credit, and the time of its arrival."""
         self._credit_timer: asyncio.TimerHandle | None = None
         """The timer of a request with `wait_ms`. While it exists, the next delivery ends the credit."""
         self._quota_wait_task: asyncio.Task[None] | None = None
-        self._uncommitted: deque[tuple[int, int]] = deque()
+        self._uncommitted_deliveries: deque[tuple[int, int]] = deque()
         """The revision and the message count of each delivery that was sent before its commit."""
         self._is_closing = self._is_abandoned = False
 
@@ -107,7 +107,7 @@ class ConsumeStreamServer(QueueReceiver):
         """Run the stream, whose first request has been read. Raises StreamlogError or CallFailed."""
         self._check_permissions()
         self._permit.watch(self._check_permissions)
-        with self._workers.attached(
+        with self._workers.attach_receiver(
             self, self._stream.call.principal.user, self._writer_wakeup.notify
         ):
             try:
@@ -123,7 +123,7 @@ class ConsumeStreamServer(QueueReceiver):
                     self._workers.deliveries.release(delivery.leases)
 
     def accept_leases(self, leases: Sequence[RowLease], lease_ms: int, now_ms: float) -> None:
-        revision, (number, credited_ms) = self._commits.next_revision, self._last_credit
+        revision, (number, credited_ms) = self._commits.next_revision, self._last_credit_request
         is_early = leases[0].delivery.lease == EARLY_LEASE
         waited_ms = int(now_ms - credited_ms)
         ends_credit = self._credit_timer is not None
@@ -144,7 +144,7 @@ class ConsumeStreamServer(QueueReceiver):
             self._stop_waiting()
         else:
             self.credit -= sum([each.message.length for each in leases])
-            self._wait_for_messages()
+            self._join_waiting_receivers()
 
     def abandon(self) -> None:
         self._stop_waiting()
@@ -158,7 +158,7 @@ class ConsumeStreamServer(QueueReceiver):
             await self._apply_request(request)
             while (
                 len(self._deliveries) >= UNSENT_CREDIT_ENDS_MAX
-                or self._unsent_results >= UNSENT_RESULTS_MAX
+                or self._unsent_result_count >= UNSENT_RESULTS_MAX
             ):
                 await self._reader_wakeup.wait()
             if (data := await self._stream.receive()) is None:
@@ -181,11 +181,11 @@ class ConsumeStreamServer(QueueReceiver):
         self._check_permissions()
         if settlements := request.settlements:
             results = await self._workers.apply_settlements(settlements)
-            self._unsent_results += len(results)
-            self._results.append(_PendingResults(self._commits.next_revision, results, inf))
+            self._unsent_result_count += len(results)
+            self._pending_results.append(_PendingResults(self._commits.next_revision, results, inf))
             if self._workers.needs_round():
                 self._commits.request_commit()
-        if self._results and (settlements or request.HasField("results_wait_ms")):
+        if self._pending_results and (settlements or request.HasField("results_wait_ms")):
             self._send_results_within(request.results_wait_ms)
         if request.withdraw_credit and self.credit:
             self._end_credit()
@@ -194,9 +194,9 @@ class ConsumeStreamServer(QueueReceiver):
 
     def _send_results_within(self, wait_ms: int) -> None:
         """Make sure that the worker gets the results of all settlements so far within `wait_ms`."""
-        newest = self._results[-1]
+        newest = self._pending_results[-1]
         newest.due_s = min(newest.due_s, self._loop.time() + wait_ms / 1_000)
-        if not wait_ms or self._unsent_results >= UNSENT_RESULTS_MAX:
+        if not wait_ms or self._unsent_result_count >= UNSENT_RESULTS_MAX:
             self._flush_results()
         elif self._results_timer is None or newest.due_s < self._results_due_s:
             self._set_results_timer(newest.due_s)
@@ -209,17 +209,17 @@ class ConsumeStreamServer(QueueReceiver):
 
     def _on_results_timer(self) -> None:
         self._results_timer = None
-        if not self._results:
+        if not self._pending_results:
             return
-        if (due_s := min(each.due_s for each in self._results)) > self._results_due_s:
+        if (due_s := min(each.due_s for each in self._pending_results)) > self._results_due_s:
             self._set_results_timer(due_s)
         else:
             self._flush_results()
 
     def _flush_results(self) -> None:
         """Have the results of all settlements sent to the worker as soon as they are committed."""
-        if self._results:
-            self._awaited_revision = self._results[-1].revision
+        if self._pending_results:
+            self._awaited_revision = self._pending_results[-1].revision
             if self._awaited_revision == self._commits.next_revision:
                 self._commits.request_commit(at_once=True)
         self._writer_wakeup.notify()
@@ -231,10 +231,10 @@ class ConsumeStreamServer(QueueReceiver):
             self._loop.call_later(wait_ms / 1_000, self._end_credit) if wait_ms else None
         )
         self.credit += credit
-        self._last_credit = self._request_count, self._workers.current_time().monotonic_ms
-        self._wait_for_messages()
+        self._last_credit_request = self._request_count, self._workers.current_time().monotonic_ms
+        self._join_waiting_receivers()
 
-    def _wait_for_messages(self) -> None:
+    def _join_waiting_receivers(self) -> None:
         """Add this stream to the receivers that wait for the queue's messages, if it has credit.
 
         The stream does not wait while too many of its deliveries are unsent, or its user is over its
@@ -282,7 +282,7 @@ class ConsumeStreamServer(QueueReceiver):
     async def _write_responses(self) -> None:
         commits = self._commits
         deliveries = self._deliveries
-        results = self._results
+        results = self._pending_results
         while (deliveries or results or not self._is_closing) and not self._is_abandoned:
             commits.check_running()
             revision = deliveries[0].revision if deliveries else inf
@@ -305,12 +305,18 @@ class ConsumeStreamServer(QueueReceiver):
         commits = self._commits
         if self._deliveries and self._deliveries[0].revision <= commits.committed_revision:
             await self._add_delivery(self._deliveries.popleft(), response)
-        while self._results and self._results[0].revision <= commits.committed_revision:
-            response.results.extend(self._results.popleft().results)
-        self._unsent_results -= len(response.results)
-        while self._uncommitted and self._uncommitted[0][0] <= commits.committed_revision:
-            self._uncommitted.popleft()
-        response.uncommitted = sum([count for _, count in self._uncommitted])
+        while (
+            self._pending_results
+            and self._pending_results[0].revision <= commits.committed_revision
+        ):
+            response.results.extend(self._pending_results.popleft().results)
+        self._unsent_result_count -= len(response.results)
+        while (
+            self._uncommitted_deliveries
+            and self._uncommitted_deliveries[0][0] <= commits.committed_revision
+        ):
+            self._uncommitted_deliveries.popleft()
+        response.uncommitted = sum([count for _, count in self._uncommitted_deliveries])
         return response
 
     async def _add_delivery(self, delivery: _PendingDelivery, response: pb.ConsumeResponse) -> None:
@@ -324,11 +330,11 @@ class ConsumeStreamServer(QueueReceiver):
         for each in delivered:
             response.messages.add(**each._asdict())
         if count := sum([len(each.receipts) for each in delivered]):
-            self._uncommitted.append((delivery.lease_revision, count))
+            self._uncommitted_deliveries.append((delivery.lease_revision, count))
         response.lease_ms = delivery.lease_ms
         response.waited_ms = delivery.waited_ms
         response.request_number = delivery.request_number
         response.credit_ended = delivery.ends_credit
         if delivery.credit_epoch == self._credit_epoch:  # Deleted messages use no credit.
             self.credit += sum([each.message.length for each in delivery.leases]) - count
-        self._wait_for_messages()
+        self._join_waiting_receivers()

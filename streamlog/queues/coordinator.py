@@ -93,8 +93,8 @@ class QueueSupervisor:
         """The last error of each queue that is waiting to restart."""
         self._may_start_queues = False
         self.is_current = True
-        self.began_s = asyncio.get_running_loop().time()
-        self.on_end: dict[Callable[[], None], None] = {}
+        self.term_started_s = asyncio.get_running_loop().time()
+        self.end_callbacks: dict[Callable[[], None], None] = {}
         """Callbacks for the end of the term, after which `is_current` is False."""
 
     def background_tasks(self) -> Sequence[Coroutine[Any, Any, None]]:
@@ -102,8 +102,8 @@ class QueueSupervisor:
 
     def end(self, reason: Exception) -> None:
         self._may_start_queues = self.is_current = False
-        while self.on_end:
-            self.on_end.popitem()[0]()
+        while self.end_callbacks:
+            self.end_callbacks.popitem()[0]()
 
     def start_queue(self, name: str) -> bool:
         """Start the task that runs an existing queue, and return whether it was started.
@@ -174,7 +174,7 @@ class QueueCoordinator(
         self._random = random
         self._cluster_clock = clock
         self._limits = limits
-        self._tails, self._caught_up = tails, caught_up
+        self._tails, self._metadata_caught_up = tails, caught_up
         """An event that is set once the node has the metadata that it missed while it was down."""
 
     def create_leader_state(self) -> QueueSupervisor:
@@ -183,7 +183,7 @@ class QueueCoordinator(
         def make(stored: QueueState, metadata: MetadataWatch) -> RunningQueue:
             if not self._cluster_clock.was_confirmed:
                 raise leader_unavailable_error("most nodes must first agree on the time")
-            if stored.owner.user and not self._caught_up.is_set():
+            if stored.owner.user and not self._metadata_caught_up.is_set():
                 raise leader_unavailable_error(
                     "the node has just started, and may have missed a revocation"
                 )
@@ -250,7 +250,7 @@ class QueueCoordinator(
             created_at_ms=self._clock.wall_ms(),
             recovery_epochs={
                 partition_map_key(at): len(each)
-                for at, each in self._topic_access.recoveries.items()
+                for at, each in self._topic_access.recovery_cut_offsets.items()
                 if at in starts
             },
         )

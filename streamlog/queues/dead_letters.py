@@ -26,7 +26,7 @@ from streamlog.partitions.leader_calls import leader_unavailable_error
 from streamlog.queues.allowance import missing_topic_permission
 from streamlog.queues.core.dispatcher import ClockReading, QueueDispatcher
 from streamlog.queues.core.state import DEAD, SENDING
-from streamlog.queues.redrive import original_of
+from streamlog.queues.redrive import original_record_of
 from streamlog.queues.topic_access import TopicAccess
 from streamlog.v1.record_pb2 import Record
 
@@ -174,7 +174,7 @@ class DeadLetterSender:
         delivery = self._dispatcher.open_messages.delivery_of(id_)
         topic = self._topic_access.view.topic_by_id(message.topic_id)
         name = topic.name if topic else ""
-        name, partition, offset, _ = original_of(self._dispatcher, name, message, record)
+        name, partition, offset, _ = original_record_of(self._dispatcher, name, message, record)
         headers = dead_letter_headers(
             (
                 (each.name, each.value if each.HasField("value") else None)

@@ -18,8 +18,8 @@ from streamlog.queues.core.dispatcher import ClockReading, QueueDispatcher, RowL
 from streamlog.queues.core.open_messages import PartitionFilter
 from streamlog.queues.core.state import READY
 from streamlog.queues.receipts import encode_receipts
-from streamlog.queues.redrive import original_of
-from streamlog.queues.rows import drop_missing
+from streamlog.queues.redrive import original_record_of
+from streamlog.queues.rows import drop_messages_missing_records
 from streamlog.queues.topic_access import ExistingRecords, TopicAccess
 from streamlog.v1 import queue_service_pb2 as pb
 from streamlog.v1.record_pb2 import Record
@@ -95,17 +95,19 @@ class DeliveryBuilder:
                 ):
                     place = topic.name, message.partition, message.offset + stored.skipped
                     ids = range(first_id, next_id)
-                    delivered.append(self._build_run(lease, ids, place, stored))
-                elif redriven := self._deliver_redriven(lease, topic.name, stored, only):
+                    delivered.append(self._build_delivered_run(lease, ids, place, stored))
+                elif redriven := self._build_redriven_delivery(lease, topic.name, stored, only):
                     delivered.append(redriven)
             if next_id < end_id:
                 self._drop_missing(range(next_id, end_id))
         if not delivered and self.dropped_count > dropped:
             with suppress(StreamlogError):  # A later delivery checks the rest.
-                await self.drop_removed({each.message.partition_id: None for each in leases})
+                await self.drop_messages_without_records(
+                    {each.message.partition_id: None for each in leases}
+                )
         return delivered
 
-    async def drop_removed(self, partitions: Container[PartitionId]) -> None:
+    async def drop_messages_without_records(self, partitions: Container[PartitionId]) -> None:
         """Drop the waiting messages of these partitions whose records no longer exist."""
         held = self._dispatcher.open_messages
         ready = (
@@ -162,7 +164,7 @@ class DeliveryBuilder:
             raise failure
         return found
 
-    def _deliver_redriven(
+    def _build_redriven_delivery(
         self, lease: RowLease, topic: str, stored: ExistingRecords, only: PartitionFilter
     ) -> DeliveredRun | None:
         """Build the delivery of a message that may be a redriven dead letter, from its original record.
@@ -171,7 +173,7 @@ class DeliveryBuilder:
         original partition.
         """
         (record,) = stored.records
-        name, partition, offset, original = original_of(
+        name, partition, offset, original = original_record_of(
             self._dispatcher, topic, lease.message, record
         )
         if original is not record and name not in self._dispatcher.topics:
@@ -187,9 +189,9 @@ class DeliveryBuilder:
                 return None
         place = (name, partition, offset)
         ids = range(lease.id, lease.id + 1)
-        return self._build_run(lease, ids, place, stored._replace(records=[original]))
+        return self._build_delivered_run(lease, ids, place, stored._replace(records=[original]))
 
-    def _build_run(
+    def _build_delivered_run(
         self, lease: RowLease, ids: range, place: tuple[str, int, int], stored: ExistingRecords
     ) -> DeliveredRun:
         delivery = lease.delivery
@@ -205,7 +207,9 @@ class DeliveryBuilder:
         )
 
     def _drop_missing(self, ids: range) -> None:
-        self.dropped_count += drop_missing(self._dispatcher, self._topic_access, ids)
+        self.dropped_count += drop_messages_missing_records(
+            self._dispatcher, self._topic_access, ids
+        )
         self._on_change()
 
     def _drop_and_count(self, ids: range, counter: str) -> None:

@@ -24,9 +24,9 @@ from streamlog.model.record_filter import (
     ComparisonKind,
     FilterCondition,
     FilterSubject,
-    conditions_of,
+    filterable_values,
+    indexable_conditions,
     passes_filter,
-    values_by_subject,
 )
 from streamlog.queues import value_tables
 from streamlog.queues.value_tables import ConditionTable, decrement_count
@@ -66,7 +66,7 @@ class _Node:
     edges: _Edges = field(default_factory=dict)
     negated_edges: _Edges = field(default_factory=dict)
     """The edges of negated conditions, which also hold for a record that lacks their subject."""
-    leaves: dict[bytes, _Leaf] = field(default_factory=dict)
+    leaves: dict[bytes, _FilterLeaf] = field(default_factory=dict)
     """The filters whose paths end here, by their serialized form."""
 
     def get_or_add_child(self, condition: FilterCondition) -> _Node:
@@ -106,7 +106,7 @@ class _Node:
 
 
 @dataclass(slots=True, eq=False)
-class _Leaf:
+class _FilterLeaf:
     """One record filter in the tree of conditions, with the members that use it."""
 
     parent: _Node
@@ -123,8 +123,8 @@ class FilterIndex(Generic[Member]):
 
     def __init__(self) -> None:
         self._root = _Node()
-        self._unfiltered: dict[Member, None] = {}
-        self._members: dict[Member, tuple[dict[_Leaf, None], list[FilterCondition]]] = {}
+        self._unfiltered_members: dict[Member, None] = {}
+        self._members: dict[Member, tuple[dict[_FilterLeaf, None], list[FilterCondition]]] = {}
         """Each member's leaves, and the conditions that it has added to `_condition_uses`."""
         self._condition_uses: Counter[FilterCondition] = Counter()
         """How many paths have each range and each negation."""
@@ -133,19 +133,19 @@ class FilterIndex(Generic[Member]):
         """Add a member that is not in the index. If it has no filters, every record matches it."""
         leaves, used = self._members[member] = {}, []
         if not filters:
-            self._unfiltered[member] = None
+            self._unfiltered_members[member] = None
             return
         depth = max(2, EDGES_MAX // sum([len(each.any_of) or 1 for each in filters]))
         for wanted in filters:
-            required, alternatives = conditions_of(wanted)
+            required, alternatives = indexable_conditions(wanted)
             paths = [[each, *required[: depth - 1]] for each in alternatives] or [required[:depth]]
             serialized = wanted.SerializeToString()
             for path in paths:
                 node = self._root
-                for condition in sorted(path, key=self._precedence):
+                for condition in sorted(path, key=self._condition_sort_key):
                     node = node.get_or_add_child(condition)
                 if (leaf := node.leaves.get(serialized)) is None:
-                    leaf = node.leaves[serialized] = _Leaf(node, serialized, wanted)
+                    leaf = node.leaves[serialized] = _FilterLeaf(node, serialized, wanted)
                     node.size += 1
                 leaf.members[member] = leaves[leaf] = None
                 used += (each for each in path if each.kind >= ComparisonKind.WITHIN)
@@ -153,7 +153,7 @@ class FilterIndex(Generic[Member]):
 
     def remove(self, member: Member) -> None:
         """Remove a member that is in the index."""
-        self._unfiltered.pop(member, None)
+        self._unfiltered_members.pop(member, None)
         leaves, used = self._members.pop(member)
         for condition in used:
             decrement_count(self._condition_uses, condition)
@@ -173,16 +173,18 @@ class FilterIndex(Generic[Member]):
         If finding them takes too many steps, return all members. They then filter the records
         themselves, in turns that do not block the event loop.
         """
-        search = _Search(dict(self._unfiltered), STEPS_MAX + STEPS_PER_RECORD * len(records))
+        search = _MemberSearch(
+            dict(self._unfiltered_members), STEPS_MAX + STEPS_PER_RECORD * len(records)
+        )
         for record in records:
             if not self._root.size or self._root in search.finished:
                 break
-            search.visit(self._root, record, values_by_subject(record))
+            search.visit(self._root, record, filterable_values(record))
             if search.steps_left < 0:
                 return list(self._members)
         return list(search.found)
 
-    def _precedence(self, condition: FilterCondition) -> tuple[bool, int, ComparisonKind]:
+    def _condition_sort_key(self, condition: FilterCondition) -> tuple[bool, int, ComparisonKind]:
         return (
             condition.kind >= ComparisonKind.WITHIN,
             -self._condition_uses.get(condition, 0),
@@ -191,7 +193,7 @@ class FilterIndex(Generic[Member]):
 
 
 @dataclass(slots=True)
-class _Search:
+class _MemberSearch:
     """The state of one search for the members that some records match.
 
     The search skips each subtree whose members have all been found.
@@ -199,7 +201,7 @@ class _Search:
 
     found: dict[Any, None]
     steps_left: int
-    finished: set[_Node | _Leaf] = field(default_factory=set)
+    finished: set[_Node | _FilterLeaf] = field(default_factory=set)
     finished_parts: dict[_Node, int] = field(default_factory=dict)
 
     def visit(
@@ -221,7 +223,7 @@ class _Search:
                     return
                 self.visit(child, record, values)
 
-    def _mark_finished(self, part: _Node | _Leaf) -> None:
+    def _mark_finished(self, part: _Node | _FilterLeaf) -> None:
         self.finished.add(part)
         if (parent := part.parent) is not None:
             self.finished_parts[parent] = self.finished_parts.get(parent, 0) + 1

@@ -49,7 +49,7 @@ class InheritedLeases:
         self.wake_worker: Callable[[], None] | None = None
         """A callback of the queue's `LocalWorker`, which is also called when the leases are resolved."""
         self._all_reported = Wakeup()
-        self._awaited = dict(self._reservation.unreported_consumers)
+        self._awaited_consumers = dict(self._reservation.unreported_consumers)
 
     @property
     def is_unresolved(self) -> bool:
@@ -62,9 +62,9 @@ class InheritedLeases:
         `consumer_id` is the id that its Consume stream had there.
         """
         self._reservation.unreported_consumers.pop(consumer_id, None)
-        self.give_up_on(consumer_id)
+        self.stop_waiting_for_worker(consumer_id)
 
-    def give_up_on(self, consumer_id: int) -> None:
+    def stop_waiting_for_worker(self, consumer_id: int) -> None:
         """Stop waiting for a worker of the former coordinator to report which messages it holds.
 
         Unless the worker has reported, the unclaimed messages are later marked as redelivered, because
@@ -73,11 +73,11 @@ class InheritedLeases:
         if consumer_id in self._reservation.unreported_consumers:
             # A later coordinator's worker has the same id, and its report must not erase the doubt.
             self._reservation.unreported_consumers[_NEVER_REPORTS] = None
-        self._awaited.pop(consumer_id, None)
-        if not self._awaited:
+        self._awaited_consumers.pop(consumer_id, None)
+        if not self._awaited_consumers:
             self._all_reported.notify()
 
-    async def read_reserved_for(self, leases: Iterable[LeasedRange]) -> None:
+    async def read_claimed_messages(self, leases: Iterable[LeasedRange]) -> None:
         """Read the messages that a worker's receipts name, if this coordinator has not read them yet.
 
         The former coordinator may have delivered them without a commit. Nothing beyond them is read,
@@ -87,10 +87,13 @@ class InheritedLeases:
         early = [ids for ids, lease in leases if lease == EARLY_LEASE]
 
         def has_unread() -> bool:
-            return any(self._reservation.has_unread(ids, self._dispatcher.cursors) for ids in early)
+            return any(
+                self._reservation.has_unread_reserved_id(ids, self._dispatcher.cursors)
+                for ids in early
+            )
 
         if has_unread():
-            await self._intake.read_reserved(has_unread)
+            await self._intake.read_reserved_offsets(has_unread)
 
     async def run(self) -> None:
         """Wait until the former coordinator's workers have reported, or their leases have ended.
@@ -100,18 +103,18 @@ class InheritedLeases:
         await self._wait_for_reports(CLOCK_DRIFT_FACTOR * RESERVATION_WINDOW_MS / 1_000)
         while self._reservation.offsets:
             try:
-                await self._intake.read_reserved()
+                await self._intake.read_reserved_offsets()
                 self._reservation.offsets.clear()
             except StreamlogError:
                 await asyncio.sleep(RETRY_S)
-        while self._awaited and self._dispatcher.unclaimed_rows():
+        while self._awaited_consumers and self._dispatcher.unclaimed_rows():
             await self._wait_for_reports(POLL_S)
-        self._dispatcher.end_inheritance(self._now())
+        self._dispatcher.release_unclaimed_messages(self._now())
         self._on_change()
         if self.wake_worker:
             self.wake_worker()
 
     async def _wait_for_reports(self, timeout_s: float) -> None:
         with suppress(TimeoutError):
-            async with asyncio.timeout(timeout_s if self._awaited else 0):
+            async with asyncio.timeout(timeout_s if self._awaited_consumers else 0):
                 await self._all_reported.wait()

@@ -81,7 +81,7 @@ class TopicIntake:
         self._now = now
         self._on_read = on_read
         self._waiting_readers: dict[WaitingReader, None] = {}
-        self.runs_forbidden = 0
+        self.run_ban_count = 0
         """How many changes of the definition wait for all runs to be split.
 
         No new runs are made meanwhile.
@@ -93,17 +93,17 @@ class TopicIntake:
         self._level_locks: defaultdict[int, asyncio.Lock] = defaultdict(asyncio.Lock)
         self._room_signals: defaultdict[int, Wakeup] = defaultdict(Wakeup)
         """For each level, the signal for the reader that holds the level's lock and waits for room."""
-        self._is_polling_ends = self._is_resuming = False
+        self._is_polling_ends = self._is_reading_postponed = False
         self.ends: dict[PartitionId, int] = {}
         """The last known end offset of each partition."""
         self.problems: dict[PartitionId, str] = {}
-        self._starts: dict[PartitionId, int] = {}
+        self._start_offsets: dict[PartitionId, int] = {}
         self._saw_control_entry = False
         """Whether a log's start may have moved. Older leaders report a trim only by a control entry."""
         self._has_holes: dict[PartitionId, bool] = {}
         self._average_record_bytes: dict[PartitionId, float] = {}
         """The average size of a stored record."""
-        self._read_until_ms: dict[PartitionId, dict[int, int]] = {}
+        self._read_position_times_ms: dict[PartitionId, dict[int, int]] = {}
         """For each level, the timestamp of the record at which it stopped reading."""
 
     def sync_readers(self) -> None:
@@ -143,12 +143,12 @@ class TopicIntake:
     @property
     def cluster_supports_runs(self) -> bool:
         """Whether the cluster version lets queues store message ranges and deliver before a commit."""
-        return self._topic_access.view.has_version(VERSION_WITH_QUEUE_RUNS)
+        return self._topic_access.view.has_cluster_version(VERSION_WITH_QUEUE_RUNS)
 
     @property
     def cluster_supports_recipients(self) -> bool:
         """Whether the cluster version lets a queue store which nodes may have its unsettled messages."""
-        return self._topic_access.view.has_version(VERSION_WITH_QUEUE_RECIPIENTS)
+        return self._topic_access.view.has_cluster_version(VERSION_WITH_QUEUE_RECIPIENTS)
 
     def wake_readers(self) -> None:
         """Wake the readers that wait at the end of a partition.
@@ -164,12 +164,12 @@ class TopicIntake:
         for task in filter(None, self._readers.values()):
             task.cancel()
         self._readers = {}
-        self._read_until_ms = {}
+        self._read_position_times_ms = {}
 
     def on_forced_recovery(self, partition: PartitionId) -> None:
         """Move a cursor back to where a forced recovery has cut the log, if there was one."""
         queue = self._dispatcher
-        recoveries = self._topic_access.recoveries.get(partition, ())
+        recoveries = self._topic_access.recovery_cut_offsets.get(partition, ())
         epoch = queue.head.recovery_epochs.get(partition_map_key(partition), 0)
         if epoch > len(recoveries):
             self._topic_access.evict(partition)
@@ -190,9 +190,13 @@ class TopicIntake:
         """Wake the readers of each priority level that has room for more unfinished messages again."""
         if not self._is_polling_ends:
             self._start_polling_ends()
-        if self._dispatcher.postponed and not self._is_resuming and self._next_postponed_key():
-            self._is_resuming = True
-            self._tasks.start(self._resume_keys(), "postponed messages")
+        if (
+            self._dispatcher.postponed
+            and not self._is_reading_postponed
+            and self._next_postponed_key()
+        ):
+            self._is_reading_postponed = True
+            self._tasks.start(self._read_postponed_messages(), "postponed messages")
         for level in range(self._dispatcher.config.priority_levels):
             if level in self._room_signals and self._dispatcher.open_messages.room(level):
                 self._room_signals[level].notify()
@@ -214,13 +218,13 @@ class TopicIntake:
             self._readers[key] = self._readers.pop(key)  # The others come first next time.
             await self._load_at_cursor(*key)
             if key in self._readers:
-                self._open_cached_records(
+                self._admit_cached_records(
                     *key, self._dispatcher.open_messages.room(key[1][0], is_wanted=True)
                 )
                 self._on_read()
         return key is not None
 
-    async def read_reserved(self, is_needed: Callable[[], bool] = lambda: True) -> None:
+    async def read_reserved_offsets(self, is_needed: Callable[[], bool] = lambda: True) -> None:
         """Read the offsets that were reserved for delivery before a commit, even if the queue is full.
 
         Stop at the end of each log, or when `is_needed` returns False. Raises StreamlogError.
@@ -239,14 +243,14 @@ class TopicIntake:
                     if self._topic_access.cached_batch(
                         partition, self._cursor_of_level(partition, level)
                     ):
-                        self._open_cached_records(partition, level, left)
+                        self._admit_cached_records(partition, level, left)
                         self._on_read()
                     else:
                         await self._load_at_cursor(partition, level)
             if partition in reserved and partition[0] not in self._filters:
                 raise leader_unavailable_error("this node does not know the queue's topics yet")
 
-    def has_reached(self, ends: Mapping[PartitionId, int]) -> bool:
+    def has_read_up_to(self, ends: Mapping[PartitionId, int]) -> bool:
         """Return whether each reader has reached its partition's offset in `ends`, or has no room."""
         return not self._next_postponed_key() and all(
             self._cursor_of_level(at, level) >= ends.get(at, 0)
@@ -265,7 +269,7 @@ class TopicIntake:
         """Return whether `unread_count` may include offsets of aborted or removed records."""
         return any(self._has_holes.get(at) for at in self._dispatcher.cursors)
 
-    def next_unread(self, partition: PartitionId) -> list[tuple[int, int]]:
+    def next_unread_positions(self, partition: PartitionId) -> list[tuple[int, int]]:
         """Return the offset and the rough timestamp of each record at which reading will continue.
 
         There is one for each priority level that is behind, and one for each range of postponed
@@ -273,7 +277,7 @@ class TopicIntake:
         """
         cursor = self._dispatcher.cursors[partition]
         end = self.ends.get(partition, 0)
-        stopped = self._read_until_ms.get(partition, {}).items()
+        stopped = self._read_position_times_ms.get(partition, {}).items()
         postponed = [
             (each.start, each.timestamp_ms)
             for each in self._dispatcher.postponed.ranges_of(partition)
@@ -282,7 +286,7 @@ class TopicIntake:
             (cursor[level], at_ms) for level, at_ms in stopped if cursor[level] < end
         ]
 
-    def bytes_from(self, partition: PartitionId, offset: int) -> int:
+    def estimate_bytes_from(self, partition: PartitionId, offset: int) -> int:
         """Estimate how many bytes the partition stores from this offset on."""
         return int(
             (self.ends.get(partition, 0) - offset) * self._average_record_bytes.get(partition, 0)
@@ -290,7 +294,9 @@ class TopicIntake:
 
     def update_bounds(self, partition: PartitionId, bounds: ReadResponse) -> None:
         """Update the known start and end of a partition, and wake its readers if it has grown."""
-        is_current = len(bounds.recoveries) == len(self._topic_access.recoveries.get(partition, ()))
+        is_current = len(bounds.recoveries) == len(
+            self._topic_access.recovery_cut_offsets.get(partition, ())
+        )
         if partition in self._dispatcher.cursors and is_current:
             self._has_holes[partition] = bounds.has_holes
             self._average_record_bytes[partition] = bounds.size_bytes / max(
@@ -320,7 +326,7 @@ class TopicIntake:
         for turn in count(self._dispatcher.head.queue_id):  # The queues do not all skip at once.
             await asyncio.sleep(END_POLL_S)
             for sleeper in () if turn % POLLS_PER_SKIP else list(self._waiting_readers):
-                if self._tails.has_skipped(sleeper):
+                if self._tails.has_skipped_records(sleeper):
                     self._tails.wake(sleeper)
             if self._saw_control_entry or self._is_behind():
                 self._saw_control_entry = False
@@ -358,11 +364,11 @@ class TopicIntake:
             queue.head.unseen.pop(partition_map_key(partition), None)
             for known in (
                 self.ends,
-                self._starts,
+                self._start_offsets,
                 self.problems,
                 self._average_record_bytes,
                 self._has_holes,
-                self._read_until_ms,
+                self._read_position_times_ms,
             ):
                 known.pop(partition, None)
         if self._topic_access.is_deleted(topic_id):
@@ -392,7 +398,7 @@ class TopicIntake:
                         await self._room_signals[level[0]].wait()
                     if self._cursor_of_level(partition, level) < self.ends.get(partition, 0):
                         await self._load_at_cursor(partition, level)
-                    self._open_cached_records(
+                    self._admit_cached_records(
                         partition, level, self._dispatcher.open_messages.room(level[0])
                     )
                     self._on_read()
@@ -409,24 +415,26 @@ class TopicIntake:
         due = () if self._dispatcher.held_reason else self._dispatcher.postponed.keys_with_room()
         return next((key for key in due if key[0][0] in self._filters), None)
 
-    async def _resume_keys(self) -> None:
+    async def _read_postponed_messages(self) -> None:
         """Read the messages that were skipped because their keys were backed up, while there is room."""
         postponed = self._dispatcher.postponed
         while key := self._next_postponed_key():
             postponed.move_to_back(key)
             try:
-                await self._load_from(key[0], postponed.start_of(key) or 0)
+                await self._load_from(key[0], postponed.first_postponed_offset(key) or 0)
             except StreamlogError as error:
                 self.problems[key[0]] = error.message
                 await asyncio.sleep(RETRY_S_MAX)
                 continue
-            if (start := postponed.start_of(key)) is not None and not self._dispatcher.held_reason:
-                self._resume_from(key[0], start)
+            if (
+                start := postponed.first_postponed_offset(key)
+            ) is not None and not self._dispatcher.held_reason:
+                self._read_postponed_from(key[0], start)
             self._on_read()
             await asyncio.sleep(0)
-        self._is_resuming = False
+        self._is_reading_postponed = False
 
-    def _resume_from(self, partition: PartitionId, start: int) -> None:
+    def _read_postponed_from(self, partition: PartitionId, start: int) -> None:
         """Reread up to TURN_RECORDS_MAX offsets from `start`, to find the skipped messages of any keys.
 
         This covers each key whose postponed messages begin within those offsets.
@@ -434,7 +442,7 @@ class TopicIntake:
         queue = self._dispatcher
         filters = self._filters[partition[0]]
         offsets = range(start, start + TURN_RECORDS_MAX)
-        keys = dict.fromkeys(queue.postponed.hashes_within(partition, offsets))
+        keys = dict.fromkeys(queue.postponed.key_hashes_starting_in(partition, offsets))
         stop, found = messages_of_keys(self._topic_access, partition, offsets, keys, filters)
         admit = partial(queue.admit, now=self._now())
         missing = queue.postponed.resume(partition, range(start, stop), found, admit)
@@ -453,8 +461,8 @@ class TopicIntake:
         offset = self._cursor_of_level(partition, level)
         woken = asyncio.get_running_loop().create_future()
         skip = partial(self._skip_filtered, partition)
-        read = partial(self._read_now, partition, level)
-        start = self._starts.get(partition, UNKNOWN_START)
+        read = partial(self._read_for_waiting_reader, partition, level)
+        start = self._start_offsets.get(partition, UNKNOWN_START)
         filters = self._filters.get(partition[0], ())
         sleeper = WaitingReader(partition, offset, start, filters, skip, read, woken)
         if self._topic_access.cached_batch(partition, offset) or not self._tails.join(sleeper):
@@ -472,7 +480,7 @@ class TopicIntake:
             self._apply_log_bounds(partition, *news)
         return self._cursor_of_level(partition, level) < self.ends.get(partition, 0)
 
-    def _read_now(
+    def _read_for_waiting_reader(
         self, partition: PartitionId, level: range, offset: int, bounds: tuple[int, int]
     ) -> int:
         """Read cached records on behalf of a reader that waits at `offset`, and return its new offset.
@@ -486,7 +494,7 @@ class TopicIntake:
         ):
             return offset
         self._apply_log_bounds(partition, *bounds)
-        self._open_cached_records(partition, level, self._dispatcher.open_messages.room(level[0]))
+        self._admit_cached_records(partition, level, self._dispatcher.open_messages.room(level[0]))
         self._on_read()
         return self._cursor_of_level(partition, level)
 
@@ -509,7 +517,7 @@ class TopicIntake:
         self.problems.pop(partition, None)
         if self._topic_access.cached_batch(partition, offset):
             return
-        known_start = self._starts.get(partition, UNKNOWN_START)
+        known_start = self._start_offsets.get(partition, UNKNOWN_START)
         start, end = await self._topic_access.load(partition, offset, known_start)
         if partition in self._dispatcher.cursors:  # The topic may have been unbound meanwhile.
             self._apply_log_bounds(partition, start, end)
@@ -530,9 +538,9 @@ class TopicIntake:
             )  # The next commit stores that it has looked.
         deleted = self._dispatcher.skip_to(partition, start)
         self._count_deleted(deleted if has_looked else 0)
-        if start > self._starts.get(partition, 0):
-            self._count_deleted(self._dispatcher.drop_waiting(partition, start))
-        self._starts[partition] = start
+        if start > self._start_offsets.get(partition, 0):
+            self._count_deleted(self._dispatcher.drop_waiting_below(partition, start))
+        self._start_offsets[partition] = start
 
     def _skip_control_entries(self, partition: PartitionId, level: range) -> bool:
         """Advance a priority level's read position past offsets without records. Return if it moved.
@@ -540,7 +548,7 @@ class TopicIntake:
         Such offsets are control entries and the holes of removed or aborted records.
         """
         before = self._cursor_of_level(partition, level)
-        self._open_cached_records(partition, level, room=0)
+        self._admit_cached_records(partition, level, room=0)
         if has_moved := self._cursor_of_level(partition, level) > before:
             self._on_read()
         return has_moved
@@ -553,7 +561,7 @@ class TopicIntake:
                 extra={"queue": self._dispatcher.head.name, "count": deleted},
             )
 
-    def _open_cached_records(self, partition: PartitionId, level: range, room: int) -> None:
+    def _admit_cached_records(self, partition: PartitionId, level: range, room: int) -> None:
         """Add up to `room` cached records to the queue as messages, and advance the read position."""
         queue = self._dispatcher
         offset = self._cursor_of_level(partition, level)
@@ -569,7 +577,7 @@ class TopicIntake:
             end = batch.header.end_offset
             if batch.records:
                 offsets = range(offset, min(stop, end))
-                offset, taken, room = self._gather_rows(
+                offset, taken, room = self._collect_message_ranges(
                     partition, level, batch, offsets, rows, room
                 )
                 seen = seen + taken
@@ -583,7 +591,7 @@ class TopicIntake:
                 break
         if queue.postponed or (
             queue.config.order == "key"
-            and self._topic_access.view.has_version(VERSION_WITH_POSTPONED_KEYS)
+            and self._topic_access.view.has_cluster_version(VERSION_WITH_POSTPONED_KEYS)
         ):
             queue.admit_or_postpone(rows, now)
         else:
@@ -591,12 +599,14 @@ class TopicIntake:
                 queue.admit(row, now)
         if last is not None:
             record = last.records[min(offset - last.header.base_offset, len(last.records) - 1)]
-            self._read_until_ms.setdefault(partition, {})[level[0]] = last.timestamp_ms(record)
+            self._read_position_times_ms.setdefault(partition, {})[level[0]] = last.timestamp_ms(
+                record
+            )
         moved = tuple([max(at, offset) if n in level else at for n, at in enumerate(cursor)])
         if moved != cursor:
             self._count_deleted(queue.advance_cursor(partition, moved, seen))
 
-    def _gather_rows(
+    def _collect_message_ranges(
         self,
         partition: PartitionId,
         level: range,
@@ -617,7 +627,7 @@ class TopicIntake:
         seen = 0
         records = batch.records[offsets.start - base : offsets.stop - base]
         is_plain = queue.may_use_runs and max(cursor) <= offsets.start
-        makes_runs = is_plain and self.cluster_supports_runs and not self.runs_forbidden
+        makes_runs = is_plain and self.cluster_supports_runs and not self.run_ban_count
         takes_all = makes_runs and room > 0 and not filters
         if takes_all and (run := try_make_run(partition, offsets.start, batch, records[:room])):
             append_or_merge_row(rows, run)

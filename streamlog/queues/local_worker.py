@@ -58,10 +58,10 @@ class LocalWorker(QueueReceiver):
         self._intake = intake
         self._topic_access = topic_access
         self.commits = workers.commits
-        self._attached = ExitStack()
-        self._attached.enter_context(workers.attached_locally(self, wake))
+        self._attachment_stack = ExitStack()
+        self._attachment_stack.enter_context(workers.attach_local_worker(self, wake))
         self.recipients = RecipientNodes(queue, workers, intake)
-        self._ends: dict[PartitionId, int] = {}
+        self._appended_end_offsets: dict[PartitionId, int] = {}
 
     def lease_options(self, queue: QueueDispatcher) -> LeaseOptions:
         return _LEASE_OPTIONS
@@ -72,12 +72,12 @@ class LocalWorker(QueueReceiver):
     def close(self) -> None:
         """Detach from the queue, which ends the worker's leases."""
         self.recipients.close()
-        self._attached.close()
+        self._attachment_stack.close()
 
     @property
-    def may_have_inherited(self) -> bool:
+    def may_have_inherited_leases(self) -> bool:
         """Whether a former coordinator may have leased messages that are not settled."""
-        return self._workers.may_have_inherited
+        return self._workers.may_have_inherited_leases
 
     @property
     def ready_count(self) -> int:
@@ -88,16 +88,20 @@ class LocalWorker(QueueReceiver):
         return counts[READY] + counts[DELAYED] + unread
 
     @property
-    def has_offers(self) -> bool:
+    def has_deliverable(self) -> bool:
         """Whether a message has been read and waits for a worker."""
-        return self._dispatcher.open_messages.has_offers()
+        return self._dispatcher.open_messages.has_deliverable()
 
     def on_appended(self, partition: PartitionId, end: int) -> None:
         """Record a partition's new end, which the queue's readers might learn only later."""
-        self._ends[partition] = max(end, self._ends.get(partition, 0))
+        self._appended_end_offsets[partition] = max(
+            end, self._appended_end_offsets.get(partition, 0)
+        )
 
     def _known_end(self, partition: PartitionId) -> int:
-        return max(self._ends.get(partition, 0), self._intake.ends.get(partition, 0))
+        return max(
+            self._appended_end_offsets.get(partition, 0), self._intake.ends.get(partition, 0)
+        )
 
     async def lease(self, count: int) -> list[DeliveredRun]:
         """Lease up to `count` of the next messages, skipping any whose records were erased."""
@@ -112,7 +116,7 @@ class LocalWorker(QueueReceiver):
         queue = self._dispatcher
         workers = self._workers
         now = self._workers.current_time()
-        if not queue.open_messages.has_offers() or queue.next_delivery_ms > now.monotonic_ms:
+        if not queue.open_messages.has_deliverable() or queue.next_delivery_ms > now.monotonic_ms:
             return []
         may_be_early = self.recipients.are_committed
         if may_be_early and (
@@ -127,22 +131,24 @@ class LocalWorker(QueueReceiver):
 
     async def peek(self, count: int) -> list[ExistingRecords]:
         """Return the records of up to `count` messages that `lease` would take next."""
-        while rows := self._next_rows(count):
+        while rows := self._next_message_ranges(count):
             if found := [
                 each for parts in await self._topic_access.read_records(rows) for each in parts
             ]:
                 return found
             dropped = self._workers.deliveries.dropped_count  # The records were erased or trimmed.
-            await self._workers.deliveries.drop_removed([each.partition_id for each in rows])
+            await self._workers.deliveries.drop_messages_without_records(
+                [each.partition_id for each in rows]
+            )
             if self._workers.deliveries.dropped_count == dropped:
                 break
             await asyncio.sleep(0)
         return []
 
-    def _next_rows(self, count: int) -> list[MessageRange]:
+    def _next_message_ranges(self, count: int) -> list[MessageRange]:
         rows = []
         room = RECEIVE_BYTES_MAX
-        for row in islice(self._dispatcher.open_messages.next_offers(), count):
+        for row in islice(self._dispatcher.open_messages.deliverable_messages(), count):
             length = min(count, row.length, max(1, room // max(1, row.size_bytes)))
             rows.append(row.subrange(0, length))
             count = count - length
@@ -222,7 +228,7 @@ class LocalWorker(QueueReceiver):
         """Take over leases that were granted before this worker was attached."""
         leases = decode_receipts(receipts, self._dispatcher.head.queue_id)
         if self._workers.inherited_leases.is_unresolved:
-            await self._workers.inherited_leases.read_reserved_for(leases)
+            await self._workers.inherited_leases.read_claimed_messages(leases)
         for ids, number in leases:
             self._dispatcher.take_over_leases(
                 ids, number, _LEASE_OPTIONS, self._workers.current_time()
@@ -272,7 +278,7 @@ class LocalWorker(QueueReceiver):
         offsets += (each.start for each in self._dispatcher.postponed.ranges_of(partition))
         return min([*offsets, *self._dispatcher.cursors.get(partition, (0,))])
 
-    def waiting_rows(self) -> list[tuple[MessageRange, tuple[int, ...]]]:
+    def waiting_message_ranges(self) -> list[tuple[MessageRange, tuple[int, ...]]]:
         """Return the ranges of all messages that wait for a worker, including those not read yet.
 
         Each partition's unread offsets form one range. That range comes with the partition's read

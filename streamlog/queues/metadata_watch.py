@@ -29,7 +29,7 @@ _STALE: Final = object()
 
 
 @dataclass(slots=True)
-class _Entry:
+class _WatchedValue:
     """One watched piece of metadata, with its last seen value and the callbacks that watch it."""
 
     last_value: object
@@ -43,9 +43,9 @@ class MetadataWatch:
     def __init__(self, topic_access: TopicAccess) -> None:
         self._topic_access = topic_access
         self._view = topic_access.view
-        self._entries: dict[Subject, _Entry] = {}
-        self._subjects: dict[MetadataCallback, dict[Subject, None]] = {}
-        self._mark = self._view.topic_changes.change_count
+        self._watched_values: dict[Subject, _WatchedValue] = {}
+        self._subjects_by_callback: dict[MetadataCallback, dict[Subject, None]] = {}
+        self._seen_topic_change_count = self._view.topic_changes.change_count
 
     def watch(self, follower: MetadataCallback, subjects: Iterable[Subject]) -> None:
         """Set the topics and other metadata on whose change a callback is called.
@@ -54,28 +54,28 @@ class MetadataWatch:
         values.
         """
         self.unwatch(follower)
-        self._subjects[follower] = dict.fromkeys(subjects)
-        for subject in self._subjects[follower]:
+        self._subjects_by_callback[follower] = dict.fromkeys(subjects)
+        for subject in self._subjects_by_callback[follower]:
             value = self._value_of(subject)
-            entry = self._entries.setdefault(subject, _Entry(value))
+            entry = self._watched_values.setdefault(subject, _WatchedValue(value))
             entry.followers[follower] = None
             if entry.last_value is not value:
                 entry.last_value = _STALE
 
     def unwatch(self, follower: MetadataCallback) -> None:
         """Stop notifying a callback of any change of the metadata."""
-        for subject in self._subjects.pop(follower, ()):
-            del (followers := self._entries[subject].followers)[follower]
+        for subject in self._subjects_by_callback.pop(follower, ()):
+            del (followers := self._watched_values[subject].followers)[follower]
             if not followers:
-                del self._entries[subject]
+                del self._watched_values[subject]
 
     def notify(self) -> None:
         """Call each callback that watches a subject that has changed."""
         concerned: dict[MetadataCallback, None] = {}
         changes = self._view.topic_changes
-        changed = changes.changed_since(self._mark)
-        self._mark = changes.change_count
-        subjects: Iterable[Subject] = self._entries
+        changed = changes.changed_since(self._seen_topic_change_count)
+        self._seen_topic_change_count = changes.change_count
+        subjects: Iterable[Subject] = self._watched_values
         if changed is not None:
             subjects = (
                 *changed.values(),
@@ -83,8 +83,8 @@ class MetadataWatch:
                 WatchedSubject.POLICY,
                 WatchedSubject.EVERYTHING,
             )
-        for subject in filter(self._entries.__contains__, subjects):
-            entry = self._entries[subject]
+        for subject in filter(self._watched_values.__contains__, subjects):
+            entry = self._watched_values[subject]
             seen = entry.last_value
             entry.last_value = self._value_of(subject)
             if seen is not entry.last_value and seen != entry.last_value:

@@ -14,7 +14,7 @@ from streamlog.model.settings.queue import RECEIVE_MESSAGES_MAX
 from streamlog.queues.core.definition import check_range
 from streamlog.queues.core.dispatcher import RECEIVE_BYTES_MAX, QueueDispatcher
 from streamlog.queues.core.state import DELAYED, LEASED, READY, DeliveryState, MessageRange
-from streamlog.queues.redrive import original_of
+from streamlog.queues.redrive import original_record_of
 from streamlog.queues.rows import enumerate_records
 from streamlog.queues.topic_access import TopicAccess
 from streamlog.v1 import queue_service_pb2 as pb
@@ -51,7 +51,9 @@ async def peek_oldest(
             continue
         for skipped, (record, timestamp_ms) in enumerate_records(parts):
             message = row.subrange(skipped, 1)
-            name, partition, offset, original = original_of(queue, topic.name, message, record)
+            name, partition, offset, original = original_record_of(
+                queue, topic.name, message, record
+            )
             if name in topics:
                 shown = pb.QueueMessage(
                     topic=name,

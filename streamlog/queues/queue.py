@@ -30,7 +30,7 @@ from streamlog.queues.core.definition import (
     changes_owner,
     referenced_topics,
 )
-from streamlog.queues.core.dispatcher import ClockReading, QueueDispatcher, allows_runs
+from streamlog.queues.core.dispatcher import ClockReading, QueueDispatcher, allows_message_runs
 from streamlog.queues.core.sessions import SessionStateBudget, StoredSessions
 from streamlog.queues.core.staging import StagedAcknowledgements
 from streamlog.queues.core.state import QueueState
@@ -87,13 +87,15 @@ class RunningQueue:
         self._dead_letters = DeadLetterSender(
             queue, topic_access, clock, tasks, commits.wait_for_commit
         )
-        self._redrive = DeadLetterResolver(queue, topic_access, self._now)
+        self._dead_letter_resolver = DeadLetterResolver(queue, topic_access, self._now)
         self._allowance = QueueAllowance(queue, topic_access.view, node_limits)
-        self._status = QueueStatusReporter(queue, intake, self._dead_letters, topic_access.view)
+        self._status_reporter = QueueStatusReporter(
+            queue, intake, self._dead_letters, topic_access.view
+        )
         self._read_event: asyncio.Event | None = None
         """An event that is set by the next read. It exists only while a call may be waiting for that."""
         self._is_deleted = False
-        self._logged_trip_ms = -inf
+        self._logged_breaker_until_ms = -inf
         self.name = stored.head.name
         self.sessions = StoredSessions(stored, state_budget)
         self.staging = StagedAcknowledgements(queue, stored)
@@ -125,8 +127,10 @@ class RunningQueue:
         Raises the error of a failed commit.
         """
         try:
-            self._topic_access.on_recovery[self._intake.on_forced_recovery] = None
-            self._topic_access.on_recovery[self._redrive.on_forced_recovery] = None
+            self._topic_access.recovery_callbacks[self._intake.on_forced_recovery] = None
+            self._topic_access.recovery_callbacks[self._dead_letter_resolver.on_forced_recovery] = (
+                None
+            )
             self.sync_with_metadata()
             if self.workers.inherited_leases.is_unresolved:
                 self._tasks.start(
@@ -135,8 +139,8 @@ class RunningQueue:
             while await self._run_round():
                 await self._commits.wait_for_next_round(self._next_timer_ms())
         finally:
-            del self._topic_access.on_recovery[self._intake.on_forced_recovery]
-            del self._topic_access.on_recovery[self._redrive.on_forced_recovery]
+            del self._topic_access.recovery_callbacks[self._intake.on_forced_recovery]
+            del self._topic_access.recovery_callbacks[self._dead_letter_resolver.on_forced_recovery]
             self._metadata.unwatch(self.sync_with_metadata)
             self._commits.end()
             self.workers.end()
@@ -152,9 +156,9 @@ class RunningQueue:
             self._is_deleted = True
             self._commits.request_commit(at_once=True)
             return
-        self._allowance.reevaluate()
+        self._allowance.update_suspension()
         self._intake.sync_readers()
-        self._redrive.forget_invalid_offsets()
+        self._dead_letter_resolver.forget_invalid_offsets()
         topic_ids = (at[0] for at in (*self._dispatcher.cursors, *self._dispatcher.resolved))
         other = WatchedSubject.EVERYTHING if self._dispatcher.held_reason else WatchedSubject.POLICY
         self._metadata.watch(self.sync_with_metadata, [*self.topics, *topic_ids, other])
@@ -168,7 +172,7 @@ class RunningQueue:
         """Return the ids of the messages with these receipts, ignoring the receipts of a former queue."""
         leases = decode_receipts(receipts, self._dispatcher.head.queue_id)
         if self.workers.inherited_leases.is_unresolved:
-            await self.workers.inherited_leases.read_reserved_for(leases)
+            await self.workers.inherited_leases.read_claimed_messages(leases)
         return [ids for ids, _ in leases if ids.start != FOREIGN_MESSAGE_ID]
 
     def acknowledge(self, ids: Iterable[range]) -> None:
@@ -188,14 +192,14 @@ class RunningQueue:
         await require_topics(self._topic_access.view, referenced_topics(request.definition))
         added = [name for name in bound_topics(after) if name not in self.topics]
         ends = await partition_ends(self._topic_access, added if request.from_end else ())
-        if not allows_runs(limits.QueueConfig.from_overrides(after.settings)):
-            self._intake.runs_forbidden += 1
+        if not allows_message_runs(limits.QueueConfig.from_overrides(after.settings)):
+            self._intake.run_ban_count += 1
             try:
                 while self._dispatcher.open_messages.runs:
                     await split_some_runs(self._dispatcher, self._topic_access)
                     await self._commits.wait_for_commit()
             finally:
-                self._intake.runs_forbidden -= 1
+                self._intake.run_ban_count -= 1
         if self._dispatcher.definition is not before:
             raise leader_unavailable_error(f"queue {self.name} was altered meanwhile")
         is_taken_over = request.take_ownership or changes_owner(before, after)
@@ -230,7 +234,7 @@ class RunningQueue:
         if topics != self.topics:  # The retry checks the permissions again.
             raise leader_unavailable_error(f"the topics of queue {self.name} have changed")
         if self.stream_group:
-            self.stream_group.start_after((0, 0))
+            self.stream_group.set_start_id((0, 0))
         await self.restart_at({at: each.offset_at_time for at, each in bounds.items()})
         return pb.SeekQueueResponse()
 
@@ -251,7 +255,7 @@ class RunningQueue:
         self, request: pb.ResolveDeadLettersRequest
     ) -> pb.ResolveDeadLettersResponse:
         """Redrive or purge dead letters and wait for the commit."""
-        response = await self._redrive.resolve(request)
+        response = await self._dead_letter_resolver.resolve(request)
         self.sync_with_metadata()
         await self._commits.wait_for_commit()
         return response
@@ -260,14 +264,16 @@ class RunningQueue:
         """Describe the queue. Unless the request has `from_memory`, catch up and commit first."""
         if not request.from_memory:
             await self.catch_up()
-        resolved = await self._redrive.describe() if request.with_resolved else None
+        resolved = await self._dead_letter_resolver.describe() if request.with_resolved else None
         if not request.from_memory:
             await self._commits.wait_for_commit()
         return pb.DescribeQueueResponse(queue=self.description(), resolved=resolved)
 
     def description(self) -> pb.QueueDescription:
         """Describe the queue as it is in memory."""
-        described = self._status.description(self._now(), len(self.workers.receivers.waiting))
+        described = self._status_reporter.description(
+            self._now(), len(self.workers.receivers.waiting)
+        )
         if self.stream_group:
             described.status.waiting_receivers += self.stream_group.new_entries.waiting_count
             described.status.problems.extend(self.stream_group.problems())
@@ -284,7 +290,7 @@ class RunningQueue:
                     partition: min(each.held_at, each.end) if each.HasField("held_at") else each.end
                     for partition, each in bounds.items()
                 }
-                while not self._intake.has_reached(ends):
+                while not self._intake.has_read_up_to(ends):
                     self._read_event = self._read_event or asyncio.Event()
                     await self._read_event.wait()
 
@@ -309,13 +315,13 @@ class RunningQueue:
         self._allowance.charge_open_messages()
         self._intake.wake_readers_with_room()
         self._dead_letters.start_if_needed()
-        if queue.throttle.tripped_until_ms > self._logged_trip_ms:
-            self._logged_trip_ms = queue.throttle.tripped_until_ms
+        if queue.throttle.breaker_open_until_ms > self._logged_breaker_until_ms:
+            self._logged_breaker_until_ms = queue.throttle.breaker_open_until_ms
             why = queue.throttle.why_paused(now.monotonic_ms)
             _LOG.warning("queue_paused", extra={"queue": self.name, "reason": why})
-        if not (self._commits.is_due(now.monotonic_ms) or has_leased):
+        if not (self._commits.is_commit_due(now.monotonic_ms) or has_leased):
             return True
-        change = queue.next_change(now, self.workers.reservable_streams())
+        change = queue.next_change(now, self.workers.streams_for_reservation())
         change.deleted = self._is_deleted
         self.sessions.add_changes(change)
         self.staging.add_changes(change)
@@ -325,7 +331,7 @@ class RunningQueue:
 
     def _next_timer_ms(self) -> float:
         queue = self._dispatcher
-        throttled_ms = queue.next_delivery_ms if self.workers.receivers.any_accepts_offer() else inf
+        throttled_ms = queue.next_delivery_ms if self.workers.receivers.can_serve_any() else inf
         return min(queue.open_messages.next_timer_ms(), throttled_ms)
 
     def _on_read(self) -> None:

@@ -58,23 +58,23 @@ class WaitingReceivers:
     def __init__(self, dispatcher: QueueDispatcher) -> None:
         self._dispatcher = dispatcher
         self.waiting: dict[QueueReceiver, None] = {}
-        self._non_waiting: dict[QueueReceiver, None] = {}
+        self._wanting_immediate_answer: dict[QueueReceiver, None] = {}
         """The waiting receivers that want an answer from the next round, even an empty one."""
 
     def join(self, receiver: QueueReceiver, *, waits: bool = True) -> None:
         """Add a receiver at the end, unless it is already waiting."""
         self.waiting[receiver] = None
         if not waits:
-            self._non_waiting[receiver] = None
+            self._wanting_immediate_answer[receiver] = None
 
     def leave(self, receiver: QueueReceiver) -> None:
         """Remove a receiver, if it is waiting."""
         self.waiting.pop(receiver, None)
-        self._non_waiting.pop(receiver, None)
+        self._wanting_immediate_answer.pop(receiver, None)
 
-    def any_accepts_offer(self) -> bool:
+    def can_serve_any(self) -> bool:
         """Return whether a message is deliverable from a partition that a waiting receiver accepts."""
-        has_offers = self._dispatcher.open_messages.has_offers
+        has_offers = self._dispatcher.open_messages.has_deliverable
         return has_offers() and any(has_offers(each.partitions) for each in self.waiting)
 
     def serve(self, now: ClockReading) -> ServeResult:
@@ -82,29 +82,32 @@ class WaitingReceivers:
         queue = self._dispatcher
         messages = 0
         rows = 0
-        for receiver in list(self.waiting) if queue.open_messages.has_offers() else ():
+        for receiver in list(self.waiting) if queue.open_messages.has_deliverable() else ():
             if messages >= ROUND_MESSAGES or rows >= ROUND_ROWS:
                 return ServeResult(has_leased=True, has_more=True)
-            if not queue.open_messages.has_offers() or queue.next_delivery_ms > now.monotonic_ms:
+            if (
+                not queue.open_messages.has_deliverable()
+                or queue.next_delivery_ms > now.monotonic_ms
+            ):
                 break
-            if queue.open_messages.has_offers(receiver.partitions):
+            if queue.open_messages.has_deliverable(receiver.partitions):
                 lessee = receiver.lease_options(queue)
                 leases = queue.lease(min(receiver.credit, RECEIVE_MESSAGES_MAX), lessee, now)
                 self._give_leases(receiver, leases, lessee, now)
                 messages += sum([each.message.length for each in leases])
                 rows += len(leases)
-        for receiver in list(self._non_waiting):
+        for receiver in list(self._wanting_immediate_answer):
             self.leave(receiver)
             receiver.accept_leases((), receiver.lease_options(queue).lease_ms, now.monotonic_ms)
         return ServeResult(has_leased=rows > 0, has_more=False)
 
-    def serve_early(self, now: ClockReading) -> None:
+    def serve_before_commit(self, now: ClockReading) -> None:
         """Lease reserved messages to the waiting streams in order, without waiting for a commit.
 
         Stop at the first receiver that cannot be served this way, so that no receiver is passed over.
         """
         queue = self._dispatcher
-        while self.waiting and queue.open_messages.has_offers():
+        while self.waiting and queue.open_messages.has_deliverable():
             lessee = (receiver := next(iter(self.waiting))).lease_options(queue)
             count = min(receiver.credit, RECEIVE_MESSAGES_MAX)
             if not (leases := queue.lease_early(count, lessee, receiver.consumer_id, now)):

@@ -36,41 +36,41 @@ class RecipientNodes:
         self._workers = workers
         self._intake = intake
         self._links: set[tuple[int, int]] = set()
-        self._listed_revision = 0
+        self._revision_of_newest_link = 0
         """The revision that lists the newest link."""
-        self._awaited: set[int] = set()
-        self._timer: asyncio.TimerHandle | None = None
-        if workers.may_have_inherited:
+        self._awaited_members: set[int] = set()
+        self._grace_timer: asyncio.TimerHandle | None = None
+        if workers.may_have_inherited_leases:
             is_listed = queue.head.HasField("recipients")
-            self._awaited = (
+            self._awaited_members = (
                 set(queue.head.recipients.members) if is_listed else {_UNKNOWN_RECIPIENT}
             )
-            wait_s = RECIPIENT_GRACE_MS / 1_000 if self._awaited else 0
-            self._timer = asyncio.get_running_loop().call_later(wait_s, self._stop_waiting)
-        self._store_in_head()
+            wait_s = RECIPIENT_GRACE_MS / 1_000 if self._awaited_members else 0
+            self._grace_timer = asyncio.get_running_loop().call_later(wait_s, self._stop_waiting)
+        self._store_member_list()
 
     @property
     def are_awaited(self) -> bool:
         """Whether a node may still claim messages that it got from the former coordinator."""
-        return self._timer is not None
+        return self._grace_timer is not None
 
     @property
     def are_committed(self) -> bool:
         """Whether the list of nodes is committed, so that the next coordinator would wait for each."""
-        return self._workers.commits.committed_revision >= self._listed_revision
+        return self._workers.commits.committed_revision >= self._revision_of_newest_link
 
     def add(self, member: int, link: int) -> None:
         """Record that a node's link to the queue has unsettled messages, or is about to get some."""
         if (member, link) not in self._links:
             self._links.add((member, link))
-            self._listed_revision = self._workers.commits.next_revision
-            self._store_in_head()
+            self._revision_of_newest_link = self._workers.commits.next_revision
+            self._store_member_list()
 
     def remove(self, member: int, link: int) -> None:
         """Record that a node's link to the queue no longer has unsettled messages."""
         if (member, link) in self._links:
             self._links.remove((member, link))
-            self._store_in_head()
+            self._store_member_list()
             self._workers.commits.request_commit()
 
     def on_node_reported(self, member: int) -> None:
@@ -78,31 +78,36 @@ class RecipientNodes:
 
         The node ignores that coordinator from then on.
         """
-        if member in self._awaited:
-            self._awaited.remove(member)
-            if not self._awaited:
+        if member in self._awaited_members:
+            self._awaited_members.remove(member)
+            if not self._awaited_members:
                 self._stop_waiting()
 
     def close(self) -> None:
         """Cancel the timer that ends the wait for the former coordinator's nodes."""
-        if self._timer is not None:
-            self._timer.cancel()
-        self._timer = None
+        if self._grace_timer is not None:
+            self._grace_timer.cancel()
+        self._grace_timer = None
 
     def _stop_waiting(self) -> None:
         self.close()
-        if self._awaited:
-            self._workers.inherited_leases.give_up_on(LOCAL_WORKER_ID)
+        if self._awaited_members:
+            self._workers.inherited_leases.stop_waiting_for_worker(LOCAL_WORKER_ID)
         else:
             self._workers.inherited_leases.on_worker_reported(LOCAL_WORKER_ID)
-        self._awaited.clear()
-        self._store_in_head()
-        self._dispatcher.end_grace_leases(RECIPIENT_GRACE_MS, self._workers.current_time())
+        self._awaited_members.clear()
+        self._store_member_list()
+        self._dispatcher.end_leases_of_absent_workers(
+            RECIPIENT_GRACE_MS, self._workers.current_time()
+        )
         self._workers.commits.wake()
         self._workers.offer_messages()
 
-    def _store_in_head(self) -> None:
-        if self._intake.cluster_supports_recipients and _UNKNOWN_RECIPIENT not in self._awaited:
-            members = {member for member, _ in self._links} | self._awaited
+    def _store_member_list(self) -> None:
+        if (
+            self._intake.cluster_supports_recipients
+            and _UNKNOWN_RECIPIENT not in self._awaited_members
+        ):
+            members = {member for member, _ in self._links} | self._awaited_members
             self._dispatcher.head.recipients.members[:] = sorted(members)
             self._dispatcher.head.recipients.SetInParent()

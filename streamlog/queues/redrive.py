@@ -55,13 +55,13 @@ class DeadLetterResolver:
         """
         for at in list(self._dispatcher.resolved):
             if self._topic_access.is_deleted(at[0]):
-                self._dispatcher.set_resolved(at, ResolvedOffsets())
+                self._dispatcher.set_resolved_dead_letters(at, ResolvedOffsets())
             self.on_forced_recovery(at)
 
     def on_forced_recovery(self, at: PartitionId) -> None:
         """Forget the redrives and purges at the offsets that a forced recovery has cut off and reuses."""
         queue = self._dispatcher
-        recoveries = self._topic_access.recoveries.get(at, ())
+        recoveries = self._topic_access.recovery_cut_offsets.get(at, ())
         if at not in queue.resolved:
             return
         bounds, epoch = queue.resolved[at]
@@ -69,7 +69,7 @@ class DeadLetterResolver:
             self._topic_access.evict(at)
         elif epoch < len(recoveries):
             kept = offset_ranges.below(bounds, recoveries[epoch])
-            queue.set_resolved(at, ResolvedOffsets(tuple(kept), len(recoveries)))
+            queue.set_resolved_dead_letters(at, ResolvedOffsets(tuple(kept), len(recoveries)))
             queue.total_increments["deleted"] += queue.truncate_partition(at, recoveries[epoch])
 
     async def describe(self) -> pb.ResolvedDeadLetters:
@@ -119,8 +119,11 @@ class DeadLetterResolver:
             response.taken += 1
         if not response.taken:
             raise refusal
-        queue.set_resolved(
-            at, ResolvedOffsets(tuple(bounds), len(self._topic_access.recoveries.get(at, ())))
+        queue.set_resolved_dead_letters(
+            at,
+            ResolvedOffsets(
+                tuple(bounds), len(self._topic_access.recovery_cut_offsets.get(at, ()))
+            ),
         )
         return response
 
@@ -128,7 +131,7 @@ class DeadLetterResolver:
         check_range("the number of letters", len(request.letters), 1, RESOLVE_DEAD_LETTERS_MAX)
         topic = self._topic_access.view.topic(self._dispatcher.config.dead_letter_topic)
         if topic is None or (topic.name, topic.topic_id) != (request.topic, request.topic_id):
-            raise _invalid(
+            raise _invalid_request_error(
                 f"topic {request.topic[:255]!r} with id {request.topic_id} is not the"
                 f" dead.letter.topic of queue {request.queue}; list its dead letters again"
             )
@@ -168,10 +171,10 @@ class DeadLetterResolver:
             return None  # The dead letter has become a hole.
         record = records[offset - batch.header.base_offset] if batch and records else Record()
         if batch is None or (origin := _dead_letter_origin(record, request.queue)) is None:
-            raise _invalid(f"{place} is not a dead letter of queue {request.queue}")
+            raise _invalid_request_error(f"{place} is not a dead letter of queue {request.queue}")
         # The queue's workers were checked only for permission to read the bound topics.
         if request.redrive and origin.topic not in self._dispatcher.topics:
-            raise _invalid(
+            raise _invalid_request_error(
                 f"{place} came from topic {origin.topic!r}, which queue {request.queue} does not"
                 " read; bind that again, or purge its dead letters"
             )
@@ -185,13 +188,13 @@ class DeadLetterResolver:
         return StreamlogError(Reason.OVERLOADED, why, retry_after_ms=200)
 
     def _too_many_ranges_error(self) -> StreamlogError:
-        return _invalid(
+        return _invalid_request_error(
             f"the resolved dead letters of queue {self._dispatcher.head.name} lie in {RANGES_MAX}"
             " separate ranges, which is the limit; redrive or purge the oldest without a filter"
         )
 
 
-def original_of(
+def original_record_of(
     queue: QueueDispatcher, topic: str, message: MessageRange, record: Record
 ) -> tuple[str, int, int, Record]:
     """Return the topic, partition, offset and record that a worker sees.
@@ -214,5 +217,5 @@ def _dead_letter_origin(record: Record, queue: str) -> DeadLetterOrigin | None:
     return parse_dead_letter_origin(((each.name, each.value) for each in record.headers), queue)
 
 
-def _invalid(why: str) -> StreamlogError:
+def _invalid_request_error(why: str) -> StreamlogError:
     return StreamlogError(Reason.INVALID_REQUEST, why)

@@ -89,7 +89,9 @@ def enumerate_records(parts: Sequence[ExistingRecords]) -> Iterator[tuple[int, t
         yield from enumerate(zip(records, timestamps_ms, strict=True), skipped)
 
 
-def drop_missing(queue: QueueDispatcher, topic_access: TopicAccess, ids: range) -> int:
+def drop_messages_missing_records(
+    queue: QueueDispatcher, topic_access: TopicAccess, ids: range
+) -> int:
     """Drop the messages whose records were just found to be deleted, and return their number.
 
     The ids must lie within one of the queue's message ranges.
@@ -149,7 +151,7 @@ async def split_some_runs(queue: QueueDispatcher, topic_access: TopicAccess) -> 
                 row
             ].run:
                 continue
-            queue.open_messages.isolate(row, id_, 1)
+            queue.open_messages.split_out_range(row, id_, 1)
             message = queue.open_messages.messages[id_]._replace(run=0)
             if index in stored:
                 record, at_ms = stored[index]

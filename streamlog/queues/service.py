@@ -23,7 +23,7 @@ from google.protobuf.message import Message
 from replication.ports import IncomingCall, Random, ServerStream, Service
 from streamlog.access.owners import owner_of
 from streamlog.access.permit import UserPermit
-from streamlog.cluster.view import ClusterView, require_version
+from streamlog.cluster.view import ClusterView, require_cluster_version
 from streamlog.coordinators.forwarding import CoordinatorForwarder
 from streamlog.coordinators.routing import CoordinatorRouting
 from streamlog.model.access.entries import Operation, ResourceType
@@ -71,7 +71,7 @@ _LEADERSHIP_REASONS: Final = (
 )
 
 
-class _Method(NamedTuple):
+class _QueueMethod(NamedTuple):
     """How one method of QueueService is parsed, authorized and answered at the coordinator."""
 
     request: type[Message]
@@ -83,30 +83,32 @@ class _Method(NamedTuple):
 
 
 _METHODS: Final = {
-    "CreateQueue": _Method(pb.CreateQueueRequest, None, sets_definition=True),
-    "AlterQueue": _Method(
+    "CreateQueue": _QueueMethod(pb.CreateQueueRequest, None, sets_definition=True),
+    "AlterQueue": _QueueMethod(
         pb.AlterQueueRequest, RunningQueue.alter, reads_topics=True, sets_definition=True
     ),
-    "DeleteQueue": _Method(pb.DeleteQueueRequest, lambda queue, asked, _: queue.delete(asked)),
-    "PurgeQueue": _Method(pb.PurgeQueueRequest, lambda queue, asked, _: queue.purge(asked)),
-    "SeekQueue": _Method(
+    "DeleteQueue": _QueueMethod(pb.DeleteQueueRequest, lambda queue, asked, _: queue.delete(asked)),
+    "PurgeQueue": _QueueMethod(pb.PurgeQueueRequest, lambda queue, asked, _: queue.purge(asked)),
+    "SeekQueue": _QueueMethod(
         pb.SeekQueueRequest, lambda queue, asked, _: queue.seek(asked), reads_topics=True
     ),
-    "ResolveDeadLetters": _Method(
+    "ResolveDeadLetters": _QueueMethod(
         pb.ResolveDeadLettersRequest, lambda queue, asked, _: queue.resolve_dead_letters(asked)
     ),
-    "DescribeQueue": _Method(
+    "DescribeQueue": _QueueMethod(
         pb.DescribeQueueRequest, lambda queue, asked, _: queue.describe(asked)
     ),
-    "Receive": _Method(
+    "Receive": _QueueMethod(
         pb.ReceiveRequest,
         lambda queue, asked, caller: queue.workers.receive(asked, caller.user),
         reads_topics=True,
     ),
-    "Settle": _Method(
+    "Settle": _QueueMethod(
         pb.SettleRequest, lambda queue, asked, _: queue.workers.settle(asked), reads_topics=True
     ),
-    "Peek": _Method(pb.PeekRequest, lambda queue, asked, _: queue.peek(asked), reads_topics=True),
+    "Peek": _QueueMethod(
+        pb.PeekRequest, lambda queue, asked, _: queue.peek(asked), reads_topics=True
+    ),
 }
 
 
@@ -132,8 +134,8 @@ class QueueService(CoordinatorForwarder[QueueCoordinator]):
         self._topics_cache: dict[str, Sequence[str]] = {}
         for name, method in _METHODS.items():
             calls.register(name, Forwarded, partial(self._answer_forwarded, method))
-        calls.register("ListQueues", pb.ListQueuesRequest, self._answer_list)
-        calls.register("Holds", HoldsRequest, self._answer_holds)
+        calls.register("ListQueues", pb.ListQueuesRequest, self._answer_list_queues)
+        calls.register("Holds", HoldsRequest, self._answer_retention_holds)
 
     def service(self, handlers: HandlerFactory) -> Service:
         """Return QueueService for the listeners."""
@@ -156,7 +158,7 @@ class QueueService(CoordinatorForwarder[QueueCoordinator]):
             self.check_unowned(queue)
         to = await self._partition_of(queue)
         if name == "SeekQueue":
-            require_version(self._view, "seeks of queues", VERSION_WITH_STREAMS)
+            require_cluster_version(self._view, "seeks of queues", VERSION_WITH_STREAMS)
         known = self._topics_cache.get(queue, ()) if _METHODS[name].reads_topics else ()
         topics = list(filter(call.permit.allows, known))
         owner = owner_of(call)
@@ -179,7 +181,7 @@ class QueueService(CoordinatorForwarder[QueueCoordinator]):
                 for each in topics:
                     call.permit.require(each)
                 if name == "Receive" and isinstance(call.permit, UserPermit):
-                    call.permit.check_again()
+                    call.permit.recheck_permissions()
             except StreamlogError:
                 if name == "Receive":
                     await self._release_messages(to, queue, topics, answer.response)
@@ -243,7 +245,7 @@ class QueueService(CoordinatorForwarder[QueueCoordinator]):
         await ConsumeStreamServer(queue.workers, stream, first.start, consumer_id).serve(first)
 
     async def _answer_forwarded(
-        self, method: _Method, at: LocalPartition, forwarded: Forwarded
+        self, method: _QueueMethod, at: LocalPartition, forwarded: Forwarded
     ) -> ForwardedAnswer:
         request: Any = parse(method.request, forwarded.request)
         coordinator = self._local_coordinator(at)
@@ -274,16 +276,18 @@ class QueueService(CoordinatorForwarder[QueueCoordinator]):
     ) -> list[Permission]:
         """Return the topic permissions that the forwarding node has yet to check for a definition."""
         if HOLD_RETENTION in definition.settings:
-            require_version(
+            require_cluster_version(
                 self._view, f"queues with {HOLD_RETENTION}", VERSION_WITH_RETENTION_HOLDS
             )
         needed = required_permissions(definition)
         return needed if forwarded.owner.user and needed != list(forwarded.permissions) else []
 
-    async def _answer_holds(self, at: LocalPartition, _: HoldsRequest) -> Message:
+    async def _answer_retention_holds(self, at: LocalPartition, _: HoldsRequest) -> Message:
         return await self._local_coordinator(at).read(partial(retention_holds_of, view=self._view))
 
-    async def _answer_list(self, at: LocalPartition, request: pb.ListQueuesRequest) -> Message:
+    async def _answer_list_queues(
+        self, at: LocalPartition, request: pb.ListQueuesRequest
+    ) -> Message:
         coordinator = self._local_coordinator(at)
         response = pb.ListQueuesResponse()
         for number, name in enumerate(await coordinator.read(sorted), start=1):

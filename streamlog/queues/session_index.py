@@ -19,7 +19,7 @@ from streamlog.queues.core.dispatcher import RECEIVE_BYTES_MAX, QueueDispatcher
 from streamlog.queues.core.sessions import StoredSessions
 from streamlog.queues.core.state import LEASED, READY
 from streamlog.queues.receipts import encode_receipts
-from streamlog.queues.rows import drop_missing, enumerate_records
+from streamlog.queues.rows import drop_messages_missing_records, enumerate_records
 from streamlog.queues.topic_access import TopicAccess
 
 NO_SESSION: Final = "$none"
@@ -57,8 +57,8 @@ class SessionIndex:
         self._by_session: dict[str, _SessionMessages] = {}
         self._session_of_id: dict[int, _SessionMessages] = {}
         rows = sorted(queue.open_messages.messages.items())
-        self._unindexed = deque(range(id_, id_ + row.length) for id_, row in rows)
-        self.available: dict[str, None] = {}
+        self._unindexed_ids = deque(range(id_, id_ + row.length) for id_, row in rows)
+        self.available_sessions: dict[str, None] = {}
         """The sessions that have ready messages and no lock. The first has waited longest."""
         queue.open_messages.on_phase_change = self._on_phase_change
 
@@ -94,12 +94,12 @@ class SessionIndex:
 
     async def catch_up(self) -> None:
         """Index the messages that the queue has read since the last call. Raises StreamlogError."""
-        for _ in range(len(self._unindexed)):
-            while ids := self._unindexed[0]:
-                self._unindexed[0] = ids[await self._index_some(ids) :]
-            self._unindexed.popleft()
+        for _ in range(len(self._unindexed_ids)):
+            while ids := self._unindexed_ids[0]:
+                self._unindexed_ids[0] = ids[await self._index_next_messages(ids) :]
+            self._unindexed_ids.popleft()
 
-    async def _index_some(self, ids: range) -> int:
+    async def _index_next_messages(self, ids: range) -> int:
         """Read and index as many of the first of these messages as fit one step. Return how many."""
         held = self._dispatcher.open_messages
         if (row := held.row_of(ids.start)) is None:
@@ -112,7 +112,9 @@ class SessionIndex:
         groups = {ids[index]: group_id(record) for index, (record, _) in enumerate_records(parts)}
         for id_ in ids[:count]:
             if id_ not in groups:  # The record was erased.
-                drop_missing(self._dispatcher, self._topic_access, range(id_, id_ + 1))
+                drop_messages_missing_records(
+                    self._dispatcher, self._topic_access, range(id_, id_ + 1)
+                )
             elif id_ not in self._session_of_id and (row := held.row_of(id_)) is not None:
                 session = session_of_group(groups[id_])
                 line = self._by_session.get(session) or _SessionMessages(session)
@@ -124,7 +126,7 @@ class SessionIndex:
 
     def _on_phase_change(self, ids: range, before: int | None, after: int | None) -> None:
         if before is None:
-            self._unindexed.append(ids)
+            self._unindexed_ids.append(ids)
         else:
             for id_ in filter(self._session_of_id.__contains__, ids):
                 self._set_phase(id_, self._session_of_id[id_], after)
@@ -147,9 +149,9 @@ class SessionIndex:
 
     def _update_availability(self, line: _SessionMessages) -> None:
         if line.ready and line.session not in self.stored.locks:
-            self.available[line.session] = None
+            self.available_sessions[line.session] = None
         else:
-            self.available.pop(line.session, None)
+            self.available_sessions.pop(line.session, None)
 
 
 def session_of_group(group: bytes | None) -> str:

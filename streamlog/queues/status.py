@@ -38,9 +38,9 @@ class QueueStatusReporter:
         self._intake = intake
         self._dead_letters = dead_letters
         self._view = view
-        self._oldest: dict[PartitionId, MessageRange] = {}
-        self._oldest_as_of = (0, 0, 0)
-        """The revision, the next message id and the number of open messages when `_oldest` was computed."""
+        self._oldest_by_partition: dict[PartitionId, MessageRange] = {}
+        self._oldest_cache_key = (0, 0, 0)
+        """The revision, the next message id and the number of open messages when `_oldest_by_partition` was computed."""
 
     def description(self, now: ClockReading, waiting_receivers: int) -> pb.QueueDescription:
         """Describe the queue as it is in memory."""
@@ -111,7 +111,7 @@ class QueueStatusReporter:
             message = held.messages[id_]
             attempts = held.delivery_of(id_).attempts
             key = message.partition_id, message.key_hash
-            is_crowded = self._dispatcher.postponed.start_of(key) is not None
+            is_crowded = self._dispatcher.postponed.first_postponed_offset(key) is not None
             topic = self._view.topic_by_id(message.topic_id)
             if attempts >= STUCK_ATTEMPTS and is_crowded and topic:
                 return (
@@ -149,12 +149,12 @@ class QueueStatusReporter:
         intake = self._intake
         percent = 0
         as_of = queue.head.revision, queue.head.next_message_id, queue.open_messages.count
-        if self._oldest_as_of != as_of:
-            self._oldest = oldest_by_partition(queue.open_messages.messages.values())
-            self._oldest_as_of = as_of
+        if self._oldest_cache_key != as_of:
+            self._oldest_by_partition = oldest_by_partition(queue.open_messages.messages.values())
+            self._oldest_cache_key = as_of
         for at in queue.cursors:
-            waiting = intake.next_unread(at)
-            if message := self._oldest.get(at):
+            waiting = intake.next_unread_positions(at)
+            if message := self._oldest_by_partition.get(at):
                 waiting.append((message.offset, message.timestamp_ms))
             if not waiting or (topic := self._view.topic_by_id(at[0])) is None:
                 continue
@@ -163,6 +163,6 @@ class QueueStatusReporter:
                 age_ms = now.wall_ms - timestamp_ms
                 percent = max(percent, 100 * age_ms // topic.config.effective_retention_ms)
             if topic.config.effective_retention_bytes > 0:
-                size_bytes = intake.bytes_from(at, offset)
+                size_bytes = intake.estimate_bytes_from(at, offset)
                 percent = max(percent, 100 * size_bytes // topic.config.effective_retention_bytes)
         return percent

@@ -91,7 +91,7 @@ class PartitionTails:
             tail.index.add(reader, reader.filters)
         return True
 
-    def has_skipped(self, reader: WaitingReader) -> bool:
+    def has_skipped_records(self, reader: WaitingReader) -> bool:
         """Return whether records that the reader's filters left out have arrived during its wait."""
         tail = self._tails.get(reader.partition)
         return tail is not None and tail.offset > reader.offset

@@ -11,7 +11,7 @@ before it sends the batch, so the partition can recognize a repeated batch. The 
 that describes a fenced append is named `Outbox`.
 
 Invariant: a forced recovery reuses offsets, so the cache holds only batches of the newest known
-recovery epoch. The `on_recovery` callbacks run before any data of a newer epoch is returned.
+recovery epoch. The `recovery_callbacks` callbacks run before any data of a newer epoch is returned.
 """
 
 from __future__ import annotations
@@ -143,7 +143,7 @@ class TopicAccess:
     """A function that opens a request's transaction in a partition. `streamlog.transactions` sets it."""
 
     def __init__(self, data: DataPlane, cluster: Cluster) -> None:
-        self._data = data
+        self._data_plane = data
         self._cluster = cluster
         self._calls = calls = data.leader_calls
         self.view = cluster.view
@@ -156,11 +156,11 @@ class TopicAccess:
         """The number of calls of `evict_topic` for each existing topic that had any."""
         self._decompressor = new_decompressor()
         self.trim_holds = TrimHolds()
-        self.recoveries: dict[PartitionId, Sequence[int]] = {}
+        self.recovery_cut_offsets: dict[PartitionId, Sequence[int]] = {}
         """The offsets at which forced recoveries cut each partition, as in ReadResponse."""
-        self.on_recovery: dict[Callable[[PartitionId], None], None] = {}
+        self.recovery_callbacks: dict[Callable[[PartitionId], None], None] = {}
         self._recoveries_seen = 0
-        self._fenced_epochs: dict[int, int] = {}
+        self._last_epoch_by_producer: dict[int, int] = {}
         """The last epoch that was issued for each producer id."""
         calls.register("Read", ReadRequest, self._serve_read)
         calls.register("Append", AppendRequest, self._serve_append)
@@ -176,7 +176,9 @@ class TopicAccess:
     async def check_schemas(self, topic: Topic, records: Sequence[Record], which: str) -> None:
         """Raise StreamlogError if a record fails its topic's schemas. `which` names it in the error."""
         if topic.config.validates_schemas:
-            refusals = await self._data.appender.schemas.find_invalid_records(topic, records, which)
+            refusals = await self._data_plane.appender.schemas.find_invalid_records(
+                topic, records, which
+            )
             if refusals:
                 raise refusals[min(refusals)]
 
@@ -307,12 +309,15 @@ class TopicAccess:
         """
         producer_id = before.producer_id
         epoch = before.epoch + 1
-        if self._fenced_epochs.pop(producer_id, None) != before.epoch or epoch > SEQUENCE_MAX:
+        if (
+            self._last_epoch_by_producer.pop(producer_id, None) != before.epoch
+            or epoch > SEQUENCE_MAX
+        ):
             producer_id = await self._cluster.allocate_producer_id()
             epoch = 1
-        if len(self._fenced_epochs) >= FENCED_PRODUCERS_MAX:
-            del self._fenced_epochs[next(iter(self._fenced_epochs))]
-        self._fenced_epochs[producer_id] = epoch
+        if len(self._last_epoch_by_producer) >= FENCED_PRODUCERS_MAX:
+            del self._last_epoch_by_producer[next(iter(self._last_epoch_by_producer))]
+        self._last_epoch_by_producer[producer_id] = epoch
         return Outbox(topic_id=to[0], partition=to[1], producer_id=producer_id, epoch=epoch)
 
     async def append(self, fenced_append: Outbox, records: Sequence[Record]) -> int:
@@ -355,17 +360,20 @@ class TopicAccess:
         await self._calls.call(partition, "Trim", TrimRequest(before=before), ReadResponse)
 
     async def _read_from_leader(self, partition: PartitionId, request: ReadRequest) -> ReadResponse:
-        request.recovery_epoch = len(self.recoveries.get(partition, ()))
+        request.recovery_epoch = len(self.recovery_cut_offsets.get(partition, ()))
         read = await self._calls.call(partition, "Read", request, ReadResponse)
-        if (new_recoveries := len(read.recoveries) - len(self.recoveries.get(partition, ()))) < 0:
+        if (
+            new_recoveries := len(read.recoveries)
+            - len(self.recovery_cut_offsets.get(partition, ()))
+        ) < 0:
             raise leader_unavailable_error(
                 "a forced recovery has left the partition's leader behind"
             )
         if new_recoveries:
-            self.recoveries[partition] = tuple(read.recoveries)
+            self.recovery_cut_offsets[partition] = tuple(read.recoveries)
             self._recoveries_seen += 1
             self.evict(partition)
-            for callback in self.on_recovery:
+            for callback in self.recovery_callbacks:
                 callback(partition)
         return read
 
@@ -416,8 +424,8 @@ class TopicAccess:
         return _read_response(partition, partition.readable_end, frames)
 
     async def _read_frames(self, partition: LocalPartition, offset: Offset) -> bytes:
-        budget = self._data.fetch_budget
-        conversions = self._data.conversions
+        budget = self._data_plane.fetch_budget
+        conversions = self._data_plane.conversions
         await budget.take(READ_BYTES)
         try:
             stored = partition.read_nowait(offset, READ_BYTES)
@@ -435,7 +443,7 @@ class TopicAccess:
         if (sequence := request.sequence if request.transactional_id else None) is not None:
             await self.admit_transaction(partition, request)
         try:
-            await self._data.appender.append_records(
+            await self._data_plane.appender.append_records(
                 partition, request.records, request.producer_id, request.epoch, sequence
             )
         except StreamlogError as error:

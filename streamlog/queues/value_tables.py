@@ -101,19 +101,21 @@ class NotPrefixTable(PrefixTable[Target]):
 class _SortedRanges:
     """Numeric ranges in two sorted lists, one by the lower bound and one by the upper bound."""
 
-    __slots__ = ("by_least", "by_most")
+    __slots__ = ("by_lower_bound", "by_upper_bound")
 
     def __init__(self) -> None:
-        self.by_least: list[NumberBounds] = []
-        self.by_most: list[NumberBounds] = []
+        self.by_lower_bound: list[NumberBounds] = []
+        self.by_upper_bound: list[NumberBounds] = []
 
     def add(self, bounds: NumberBounds) -> None:
-        insort(self.by_least, bounds)
-        insort(self.by_most, bounds, key=_reversed)
+        insort(self.by_lower_bound, bounds)
+        insort(self.by_upper_bound, bounds, key=_swap_bounds)
 
     def remove(self, bounds: NumberBounds) -> None:
-        del self.by_least[bisect_left(self.by_least, bounds)]
-        del self.by_most[bisect_left(self.by_most, _reversed(bounds), key=_reversed)]
+        del self.by_lower_bound[bisect_left(self.by_lower_bound, bounds)]
+        del self.by_upper_bound[
+            bisect_left(self.by_upper_bound, _swap_bounds(bounds), key=_swap_bounds)
+        ]
 
 
 class WithinRangeTable(ConditionTable[NumberBounds, Target]):
@@ -134,14 +136,14 @@ class WithinRangeTable(ConditionTable[NumberBounds, Target]):
 
     def add(self, operand: NumberBounds, target: Target) -> None:
         super().add(operand, target)
-        bits, block = _block_of(operand)
+        bits, block = _enclosing_rank_block(operand)
         self._blocks.setdefault(bits, {}).setdefault(block, _SortedRanges()).add(operand)
 
     def remove(self, operand: NumberBounds) -> None:
         super().remove(operand)
-        bits, block = _block_of(operand)
+        bits, block = _enclosing_rank_block(operand)
         (ranges := self._blocks[bits][block]).remove(operand)
-        if not ranges.by_least:
+        if not ranges.by_lower_bound:
             del self._blocks[bits][block]
         if not self._blocks[bits]:
             del self._blocks[bits]
@@ -157,9 +159,11 @@ class WithinRangeTable(ConditionTable[NumberBounds, Target]):
             if (ranges := blocks.get(rank >> bits)) is None:
                 continue
             if bits and rank >> (bits - 1) & 1:  # The number is in the upper half of the block.
-                yield ranges.by_most[bisect_left(ranges.by_most, number, key=_MOST) :]
+                yield ranges.by_upper_bound[bisect_left(ranges.by_upper_bound, number, key=_MOST) :]
             else:
-                yield ranges.by_least[: bisect_right(ranges.by_least, number, key=_LEAST)]
+                yield ranges.by_lower_bound[
+                    : bisect_right(ranges.by_lower_bound, number, key=_LEAST)
+                ]
 
 
 class OutsideRangeTable(ConditionTable[NumberBounds, Target]):
@@ -181,8 +185,8 @@ class OutsideRangeTable(ConditionTable[NumberBounds, Target]):
 
     def find(self, values: Sequence[bytes]) -> Iterable[NumberBounds]:
         for number in _numbers(values):
-            by_least = self._ranges.by_least
-            by_most = self._ranges.by_most
+            by_least = self._ranges.by_lower_bound
+            by_most = self._ranges.by_upper_bound
             below = by_most[: bisect_left(by_most, number, key=_MOST)]
             return below + by_least[bisect_right(by_least, number, key=_LEAST) :]
         return self.targets
@@ -199,7 +203,7 @@ def _numbers(values: Sequence[bytes]) -> Iterable[float]:
     return (number for number in map(parse_number, values) if number is not None)
 
 
-def _reversed(bounds: NumberBounds) -> NumberBounds:
+def _swap_bounds(bounds: NumberBounds) -> NumberBounds:
     return bounds[1], bounds[0]
 
 
@@ -209,7 +213,7 @@ def _sortable_rank(number: float) -> int:
     return _SIGN - magnitude if number < 0 else _SIGN + magnitude
 
 
-def _block_of(bounds: NumberBounds) -> tuple[int, int]:
+def _enclosing_rank_block(bounds: NumberBounds) -> tuple[int, int]:
     """Return the smallest aligned block of 64-bit ranks that contains a numeric range.
 
     A rank is the result of `_sortable_rank`. The block is given as the number of low bits that vary

@@ -80,13 +80,13 @@ class QueueWorkers:
         self.inherited_leases = InheritedLeases(dispatcher, intake, moment, commits.request_commit)
         self.deliveries = DeliveryBuilder(dispatcher, topic_access, moment, commits.wake)
         self.receivers = WaitingReceivers(dispatcher)
-        self._receiver_shares = SharedLimit(RECEIVERS_MAX)
-        self._attached: dict[QueueReceiver, Callable[[], None]] = {}
+        self._receiver_limit = SharedLimit(RECEIVERS_MAX)
+        self._attached_receivers: dict[QueueReceiver, Callable[[], None]] = {}
         """All receivers, each with the function that wakes it when the queue ends."""
         self._streams: dict[int, QueueReceiver] = {}
         """The streams whose start is being committed or was committed, by id."""
         self._is_serving = False
-        self._wake_local: Callable[[], None] | None = None
+        self._wake_local_worker: Callable[[], None] | None = None
 
     @property
     def topics(self) -> list[str]:
@@ -94,36 +94,36 @@ class QueueWorkers:
         return self._dispatcher.topics
 
     @property
-    def may_have_inherited(self) -> bool:
+    def may_have_inherited_leases(self) -> bool:
         """Whether a former coordinator may have leased messages that are not settled."""
         return self.inherited_leases.is_unresolved or bool(
             self._dispatcher.open_messages.counts[LEASED]
         )
 
     @contextmanager
-    def attached(
+    def attach_receiver(
         self, receiver: QueueReceiver, user: str, wake: Callable[[], None]
     ) -> Iterator[None]:
         """Count a receiver against the queue's limit on receivers for the length of a `with` block.
 
         `wake` is called if the queue stops running meanwhile.
         """
-        if not (shares := self._receiver_shares).may_take(user):
+        if not (shares := self._receiver_limit).may_take(user):
             name = self._dispatcher.head.name
             why = f"{shares.used} receivers wait at queue {name}, and its limit is {shares.limit}"
             raise StreamlogError(
-                Reason.OVERLOADED, why + shares.explain_refusal(user), retry_after_ms=1_000
+                Reason.OVERLOADED, why + shares.describe_user_share(user), retry_after_ms=1_000
             )
-        self._attached[receiver] = wake
+        self._attached_receivers[receiver] = wake
         try:
             with shares.holding(user):
                 yield
         finally:
-            del self._attached[receiver]
+            del self._attached_receivers[receiver]
             self.receivers.leave(receiver)
             if self._streams.pop(receiver.consumer_id, None) is not None:
                 if receiver.has_session_leases:
-                    self._dispatcher.end_session_leases(receiver.consumer_id, self.current_time())
+                    self._dispatcher.end_stream_leases(receiver.consumer_id, self.current_time())
                 if (
                     self._dispatcher.reservation.lapses_at_ms < inf
                     or self._dispatcher.open_messages.has_changes
@@ -131,23 +131,25 @@ class QueueWorkers:
                     self.commits.request_commit()
 
     @contextmanager
-    def attached_locally(self, worker: QueueReceiver, wake: Callable[[], None]) -> Iterator[None]:
+    def attach_local_worker(
+        self, worker: QueueReceiver, wake: Callable[[], None]
+    ) -> Iterator[None]:
         """Register the queue's `LocalWorker` for the length of a `with` block.
 
         `wake` is called whenever messages become deliverable, and if the queue stops running.
         """
-        with self.attached(worker, "", wake):
+        with self.attach_receiver(worker, "", wake):
             self._streams[worker.consumer_id] = worker
-            self._wake_local = self.inherited_leases.wake_worker = wake
+            self._wake_local_worker = self.inherited_leases.wake_worker = wake
             try:
                 yield
             finally:
-                self._wake_local = self.inherited_leases.wake_worker = None
+                self._wake_local_worker = self.inherited_leases.wake_worker = None
 
     def join(self, receiver: QueueReceiver, *, waits: bool = True) -> None:
         """Let a receiver wait for messages."""
         self.receivers.join(receiver, waits=waits)
-        if self._dispatcher.open_messages.has_offers() or not waits:
+        if self._dispatcher.open_messages.has_deliverable() or not waits:
             self.offer_messages()
         if not waits:
             self.commits.wake()
@@ -164,7 +166,7 @@ class QueueWorkers:
         """Apply settlements, which the caller must then commit. A refused call changes nothing."""
         settlements = checked_settlements(requested, self._dispatcher)
         if self.inherited_leases.is_unresolved:
-            await self.inherited_leases.read_reserved_for(leased for leased, _ in settlements)
+            await self.inherited_leases.read_claimed_messages(leased for leased, _ in settlements)
         results: list[pb.SettleResult] = []
         now = self.current_time()
         for (ids, lease), how in settlements:
@@ -186,7 +188,7 @@ class QueueWorkers:
         check_range("the number of held receipts", len(start.held_receipts), 0, limits.CREDIT_MAX)
         held = decode_receipts(start.held_receipts[:], self._dispatcher.head.queue_id)
         if self.inherited_leases.is_unresolved:
-            await self.inherited_leases.read_reserved_for(held)
+            await self.inherited_leases.read_claimed_messages(held)
         results: list[pb.SettleResult] = []
         lessee = consumer.lease_options(self._dispatcher)
         now = self.current_time()
@@ -224,11 +226,11 @@ class QueueWorkers:
         wait_ms: int,
     ) -> pb.ReceiveResponse:
         call = _ReceiveCall(request, self._accepted_partitions(request))
-        with self.attached(call, user, call.served.set):
+        with self.attach_receiver(call, user, call.served.set):
             if not wait_ms and self._dispatcher.open_messages.counts[READY] <= request.max_messages:
                 await self._catch_up()
             if call.partitions is not None:
-                await self._read_until_offered(call.partitions)
+                await self._read_until_deliverable(call.partitions)
             self.commits.check_running()
             self.join(call, waits=wait_ms > 0)
             try:
@@ -279,11 +281,11 @@ class QueueWorkers:
         await self.commits.wait_for_commit()
         return pb.SettleResponse(results=results)
 
-    async def _read_until_offered(self, only: frozenset[PartitionId]) -> None:
+    async def _read_until_deliverable(self, only: frozenset[PartitionId]) -> None:
         """Read these partitions until one has a deliverable message, for at most CATCH_UP_S."""
         with suppress(TimeoutError, StreamlogError):
             async with asyncio.timeout(CATCH_UP_S):
-                while not self._dispatcher.open_messages.has_offers(
+                while not self._dispatcher.open_messages.has_deliverable(
                     only
                 ) and await self._intake.read_from_partitions(only):
                     await asyncio.sleep(0)
@@ -300,18 +302,18 @@ class QueueWorkers:
         self._is_serving = False
         if has_more:
             self.commits.wake()
-        if self._wake_local and self._dispatcher.open_messages.has_offers():
-            self._wake_local()
+        if self._wake_local_worker and self._dispatcher.open_messages.has_deliverable():
+            self._wake_local_worker()
         return has_leased
 
     def offer_messages(self) -> None:
         """Deliver the messages that need no commit first, and wake the queue's loop for the others."""
         if self._streams and not (self.commits.has_ended or self._is_serving):
             self._is_serving = True  # A receiver that is served may wait again at once.
-            self.receivers.serve_early(self.current_time())
+            self.receivers.serve_before_commit(self.current_time())
             self._is_serving = False
-        if self._wake_local:
-            self._wake_local()
+        if self._wake_local_worker:
+            self._wake_local_worker()
         if self.needs_round():
             self.commits.wake()
 
@@ -319,12 +321,15 @@ class QueueWorkers:
         """Return whether the queue's main loop has work that cannot wait for the next planned commit."""
         held = self._dispatcher.open_messages
         return (
-            (held.has_offers() and (bool(self.receivers.waiting) or not self._wake_local))
+            (
+                held.has_deliverable()
+                and (bool(self.receivers.waiting) or not self._wake_local_worker)
+            )
             or self._intake.waits_for_room
-            or not self.commits.is_due_by(held.next_timer_ms())
+            or not self.commits.is_commit_planned_before(held.next_timer_ms())
         )
 
-    def reservable_streams(self) -> dict[int, int]:
+    def streams_for_reservation(self) -> dict[int, int]:
         """Return the Consume streams that may get messages before a commit, with their lease lengths."""
         if not self._intake.cluster_supports_runs:
             return {}
@@ -336,5 +341,5 @@ class QueueWorkers:
     def end(self) -> None:
         """Wake all receivers, and drop the reference to the queue, which has ended."""
         self._catch_up = lambda: asyncio.sleep(0)
-        for wake in self._attached.values():
+        for wake in self._attached_receivers.values():
             wake()

@@ -7,7 +7,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
-from streamlog.cluster.view import ClusterView, require_version
+from streamlog.cluster.view import ClusterView, require_cluster_version
 from streamlog.model.access.entries import Operation
 from streamlog.model.cluster_version import VERSION_WITH_UNCHECKED_DEFAULTS
 from streamlog.model.errors import Reason, StreamlogError
@@ -15,7 +15,7 @@ from streamlog.model.subjects import ID_AND_VERSION_MAX
 from streamlog.registry import decisions
 from streamlog.registry.context import RegistryCallContext
 from streamlog.registry.lookups import SchemaWithReferences
-from streamlog.registry.parsing import CachingSchemaParser, level_name
+from streamlog.registry.parsing import CachingSchemaParser, compatibility_level_name
 from streamlog.registry.state import RegistryState
 from streamlog.v1 import schema_service_pb2 as pb
 
@@ -31,7 +31,7 @@ async def register_schema(
     parser = context.parser
 
     async def attempt(state: RegistryState) -> object:
-        basis = decisions.collect_check_inputs(state, subject, request.schema)
+        basis = decisions.collect_compatibility_inputs(state, subject, request.schema)
         normalize = request.normalize or basis.config.normalize
         content = await parser.canonical_content(basis.source, normalize=normalize)
         live = [each for each in basis.versions if not each.deleted]
@@ -39,7 +39,7 @@ async def register_schema(
             state, live, content, normalize=normalize
         ):
             return pb.RegisterSchemaResponse(version=found.to_proto())
-        decisions.check_mode(state, subject, "register a schema", pb.SUBJECT_MODE_READWRITE)
+        decisions.check_subject_mode(state, subject, "register a schema", pb.SUBJECT_MODE_READWRITE)
         decisions.check_requested_version(request, basis)
         level = basis.config.compatibility
         stored = basis.source._replace(content=content)
@@ -47,13 +47,13 @@ async def register_schema(
             raise StreamlogError(
                 Reason.INCOMPATIBLE_SCHEMA,
                 f"the schema is incompatible with subject {subject!r}, whose compatibility level is"
-                f" {level_name(level)}. {' '.join(problems)}",
-                {"subject": subject, "compatibility": level_name(level)},
+                f" {compatibility_level_name(level)}. {' '.join(problems)}",
+                {"subject": subject, "compatibility": compatibility_level_name(level)},
             )
         command = partial(decisions.decide_registration, request, basis, content, context.user)
         return await context.required_leader.execute(command)
 
-    return await _retry_if_outdated(context, subject, attempt)
+    return await _retry_if_registry_changed(context, subject, attempt)
 
 
 async def import_schema(context: RegistryCallContext, request: pb.ImportSchemaRequest) -> object:
@@ -66,7 +66,7 @@ async def import_schema(context: RegistryCallContext, request: pb.ImportSchemaRe
             raise StreamlogError(Reason.INVALID_REQUEST, why)
 
     async def attempt(state: RegistryState) -> object:
-        basis = decisions.collect_check_inputs(
+        basis = decisions.collect_compatibility_inputs(
             state, request.subject, request.schema, imported_id=schema_id
         )
         content = await parser.canonical_content(basis.source)
@@ -74,11 +74,11 @@ async def import_schema(context: RegistryCallContext, request: pb.ImportSchemaRe
         if state.schemas.get(schema_id) and await parser.has_same_content(
             state, schema_id, content
         ):
-            content = state.content_of(schema_id)
+            content = state.schema_content_by_id(schema_id)
         command = partial(decisions.decide_import, request, basis, content, context.user)
         return await context.required_leader.execute(command)
 
-    return await _retry_if_outdated(context, request.subject, attempt)
+    return await _retry_if_registry_changed(context, request.subject, attempt)
 
 
 async def check_parsable_by_all_nodes(
@@ -86,7 +86,9 @@ async def check_parsable_by_all_nodes(
 ) -> None:
     """Raise UNSUPPORTED_VERSION if older nodes could not parse an imported or a restored schema."""
     if (await parser.parse(source)).flaw:
-        require_version(view, "imports of invalid Avro defaults", VERSION_WITH_UNCHECKED_DEFAULTS)
+        require_cluster_version(
+            view, "imports of invalid Avro defaults", VERSION_WITH_UNCHECKED_DEFAULTS
+        )
 
 
 async def delete_versions(
@@ -108,7 +110,7 @@ async def alter_config(
     )
 
 
-async def _retry_if_outdated(
+async def _retry_if_registry_changed(
     context: RegistryCallContext,
     subject: str,
     attempt: Callable[[RegistryState], Awaitable[object]],
@@ -119,7 +121,7 @@ async def _retry_if_outdated(
     """
     async with context.required_leader.leader_state().lock_subject(subject):
         for _ in range(CHECK_ATTEMPTS_MAX):
-            with suppress(decisions.CheckOutdated):
+            with suppress(decisions.CompatibilityCheckOutdated):
                 return await attempt(await context.required_leader.current_state())
     why = f"subject {subject!r} or a subject that the schema refers to keeps changing; try again"
     raise StreamlogError(Reason.OVERLOADED, why, retry_after_ms=100)

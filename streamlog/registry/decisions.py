@@ -1,7 +1,7 @@
 """Decides the changes of the registry, as pure functions of its state.
 
-A schema is parsed and checked before its decision, against an earlier state. `collect_check_inputs` collects
-everything of a state that such a check reads. The decision raises `CheckOutdated` unless its own state
+A schema is parsed and checked before its decision, against an earlier state. `collect_compatibility_inputs` collects
+everything of a state that such a check reads. The decision raises `CompatibilityCheckOutdated` unless its own state
 gives the same inputs, so a version is added only if it was checked against exactly its predecessors.
 Ids and version numbers are chosen here, where commands run one at a time.
 """
@@ -36,11 +36,11 @@ _REFERRERS_NAMED_MAX: Final = 5
 _SETTING_NAMES: Final = tuple(pb.SubjectConfig.DESCRIPTOR.fields_by_name)
 
 
-class CheckOutdated(Exception):
+class CompatibilityCheckOutdated(Exception):
     """The registry changed while a new schema was being checked against it. Nothing was stored."""
 
 
-class CheckInputs(NamedTuple):
+class CompatibilityCheckInputs(NamedTuple):
     """The registry data against which a new schema is checked for compatibility.
 
     It is compared again at the commit, to detect a change in between.
@@ -54,15 +54,15 @@ class CheckInputs(NamedTuple):
     """The schemas of `versions`. They are compared too, because an import can reuse a freed id."""
 
 
-def collect_check_inputs(
+def collect_compatibility_inputs(
     state: RegistryState, subject: str, schema: pb.Schema, *, imported_id: int = 0
-) -> CheckInputs:
+) -> CompatibilityCheckInputs:
     """Return the subject's settings and versions, and the references, needed to check a new schema.
 
     Raises the errors of `resolve_proposed_schema`.
     """
     versions = state.versions_of(subject, include_deleted=True)
-    return CheckInputs(
+    return CompatibilityCheckInputs(
         lookups.resolve_proposed_schema(state, schema, include_deleted=bool(imported_id)),
         state.effective_config(subject),
         versions,
@@ -72,18 +72,18 @@ def collect_check_inputs(
 
 def decide_registration(
     request: pb.RegisterSchemaRequest,
-    inputs: CheckInputs,
+    inputs: CompatibilityCheckInputs,
     content: SchemaContent,
     user: str,
     state: RegistryState,
 ) -> CommandDecision[RegistryChange]:
     """Add a schema that has passed its compatibility check as the subject's next version.
 
-    Raises `CheckOutdated` if the state has changed since that check.
+    Raises `CompatibilityCheckOutdated` if the state has changed since that check.
     """
-    if collect_check_inputs(state, request.subject, request.schema) != inputs:
-        raise CheckOutdated
-    check_mode(state, request.subject, "register a schema", pb.SUBJECT_MODE_READWRITE)
+    if collect_compatibility_inputs(state, request.subject, request.schema) != inputs:
+        raise CompatibilityCheckOutdated
+    check_subject_mode(state, request.subject, "register a schema", pb.SUBJECT_MODE_READWRITE)
     schema_id = state.id_of(content) or state.last_schema_id + 1
     version = RegistryVersionEntry(
         request.subject, _next_version_number(inputs), schema_id, False, user
@@ -94,7 +94,7 @@ def decide_registration(
 
 def decide_import(
     request: pb.ImportSchemaRequest,
-    inputs: CheckInputs,
+    inputs: CompatibilityCheckInputs,
     content: SchemaContent,
     user: str,
     state: RegistryState,
@@ -105,8 +105,11 @@ def decide_import(
     """
     subject = request.subject
     schema_id = request.schema_id
-    if collect_check_inputs(state, subject, request.schema, imported_id=schema_id) != inputs:
-        raise CheckOutdated
+    if (
+        collect_compatibility_inputs(state, subject, request.schema, imported_id=schema_id)
+        != inputs
+    ):
+        raise CompatibilityCheckOutdated
     entry = state.schemas.get(schema_id)
     for each in inputs.versions if entry is not None and entry.content == content else ():
         is_meant = (
@@ -114,7 +117,7 @@ def decide_import(
         )
         if is_meant and each.schema_id == schema_id:
             return CommandDecision((), pb.ImportSchemaResponse(version=each.to_proto()))
-    check_mode(state, subject, "import a schema with its id", pb.SUBJECT_MODE_IMPORT)
+    check_subject_mode(state, subject, "import a schema with its id", pb.SUBJECT_MODE_IMPORT)
     if entry is not None and entry.content != content:
         raise _conflict_error(f"the id {schema_id} belongs to another schema")
     if (taken := state.versions.get((subject, request.version))) is not None:
@@ -137,7 +140,7 @@ def decide_deletion(
     """
     subject = request.subject
     to_delete = _versions_to_delete(state, request)
-    check_mode(state, subject, "delete", pb.SUBJECT_MODE_READWRITE, pb.SUBJECT_MODE_IMPORT)
+    check_subject_mode(state, subject, "delete", pb.SUBJECT_MODE_READWRITE, pb.SUBJECT_MODE_IMPORT)
     _check_unreferenced(state, to_delete, may_see, permanent=request.permanent)
     if request.permanent:
         records = [RegistryChange(version_removed=each.to_proto()) for each in to_delete]
@@ -164,8 +167,8 @@ def decide_config_change(
     subject = request.subject
     wanted = request.set
     _check_settings(request)
-    previous = state.own_config(subject)
-    own = state.own_config(subject)
+    previous = state.explicit_subject_config(subject)
+    own = state.explicit_subject_config(subject)
     for name in request.unset:
         own.ClearField(name)
     own.MergeFrom(wanted)
@@ -176,9 +179,9 @@ def decide_config_change(
     if own == previous:
         return CommandDecision((), response)
     if own.mode == previous.mode and effective.mode in _READ_ONLY_MODES:
-        check_mode(state, subject, "change settings", pb.SUBJECT_MODE_READWRITE)
+        check_subject_mode(state, subject, "change settings", pb.SUBJECT_MODE_READWRITE)
     if wanted.mode == pb.SUBJECT_MODE_IMPORT and not request.force:
-        _check_empty_for_import(state, subject)
+        _check_no_versions_before_import(state, subject)
     if not previous.ByteSize() and subject != ALL_SUBJECTS:
         _check_size_limit(state, user, ENTRY_OVERHEAD_BYTES)
     return CommandDecision((RegistryChange(config_stored=stored),), response)
@@ -199,7 +202,7 @@ def decide_restore(
         raise StreamlogError(
             Reason.INVALID_REQUEST, "a piece must have one schema and its versions"
         )
-    if conflict := restore_conflict(piece, state):
+    if conflict := describe_restore_conflict(piece, state):
         raise StreamlogError(Reason.INVALID_REQUEST, conflict)
     records = []
     for entry in entries:
@@ -226,7 +229,7 @@ def decide_restore(
     return CommandDecision(tuple(records), None)
 
 
-def restore_conflict(saved: RegistrySnapshot, state: RegistryState) -> str:
+def describe_restore_conflict(saved: RegistrySnapshot, state: RegistryState) -> str:
     """Return how a backup's schemas or versions contradict those in the registry, or "" if none do."""
     for entry in map(RegistrySchemaEntry.from_stored, saved.schemas):
         if (present := state.schemas.get(entry.schema_id)) and present.content != entry.content:
@@ -239,7 +242,9 @@ def restore_conflict(saved: RegistrySnapshot, state: RegistryState) -> str:
     return ""
 
 
-def check_requested_version(request: pb.RegisterSchemaRequest, inputs: CheckInputs) -> None:
+def check_requested_version(
+    request: pb.RegisterSchemaRequest, inputs: CompatibilityCheckInputs
+) -> None:
     """Raise INVALID_SCHEMA if the request names a version number other than the subject's next one."""
     if request.version not in (0, number := _next_version_number(inputs)):
         raise StreamlogError(
@@ -249,7 +254,9 @@ def check_requested_version(request: pb.RegisterSchemaRequest, inputs: CheckInpu
         )
 
 
-def check_mode(state: RegistryState, subject: str, action: str, *allowed: pb.SubjectMode) -> None:
+def check_subject_mode(
+    state: RegistryState, subject: str, action: str, *allowed: pb.SubjectMode
+) -> None:
     """Raise WRONG_SUBJECT_MODE unless the subject's mode, such as READWRITE or IMPORT, is `allowed`.
 
     `action` names the refused action in the error message.
@@ -257,7 +264,7 @@ def check_mode(state: RegistryState, subject: str, action: str, *allowed: pb.Sub
     if (mode := state.effective_config(subject).mode) not in allowed:
         has = _mode_name(mode)
         needs = _mode_name(allowed[0])
-        is_own = subject != ALL_SUBJECTS and state.own_config(subject).mode == mode
+        is_own = subject != ALL_SUBJECTS and state.explicit_subject_config(subject).mode == mode
         raise StreamlogError(
             Reason.WRONG_SUBJECT_MODE,
             f"{f'subject {subject!r}' if is_own else 'the registry'} is in the mode {has};"
@@ -270,12 +277,15 @@ def _mode_name(mode: pb.SubjectMode) -> str:
     return pb.SubjectMode.Name(mode).removeprefix("SUBJECT_MODE_")
 
 
-def _next_version_number(inputs: CheckInputs) -> int:
+def _next_version_number(inputs: CompatibilityCheckInputs) -> int:
     return inputs.versions[-1].number + 1 if inputs.versions else 1
 
 
 def _records_adding_version(
-    state: RegistryState, inputs: CheckInputs, version: RegistryVersionEntry, content: SchemaContent
+    state: RegistryState,
+    inputs: CompatibilityCheckInputs,
+    version: RegistryVersionEntry,
+    content: SchemaContent,
 ) -> tuple[RegistryChange, ...]:
     """Return the records that add the version, and its schema if that is new."""
     if len(inputs.versions) >= VERSIONS_MAX:
@@ -303,7 +313,7 @@ def _check_size_limit(state: RegistryState, user: str, size_bytes: int) -> None:
     if size_bytes > shares.available_to_user(REGISTRY_BYTES_MAX, used, held):
         raise _registry_full_error(
             f"the registry holds {used:,} of {REGISTRY_BYTES_MAX:,} bytes, and has no room for"
-            f" {size_bytes:,} more{shares.explain_refusal(user, held)}; delete unused subjects permanently"
+            f" {size_bytes:,} more{shares.describe_user_share(user, held)}; delete unused subjects permanently"
         )
 
 
@@ -381,7 +391,7 @@ def _check_settings(request: pb.AlterSubjectConfigRequest) -> None:
             raise StreamlogError(Reason.INVALID_REQUEST, why)
 
 
-def _check_empty_for_import(state: RegistryState, subject: str) -> None:
+def _check_no_versions_before_import(state: RegistryState, subject: str) -> None:
     if state.effective_config(subject).mode == pb.SUBJECT_MODE_IMPORT:
         return
     is_all = subject == ALL_SUBJECTS

@@ -59,7 +59,7 @@ class RegistryLookupCache(Generic[KeyT, AnswerT]):
         """The cached answers by key, oldest first."""
         self._lookups_in_progress: dict[KeyT, asyncio.Future[_CachedAnswer[AnswerT] | None]] = {}
         self._last_failure = ""
-        self._paused_until_s = 0.0
+        self._fail_fast_until_s = 0.0
 
     async def get(
         self, key: KeyT, satisfies: Callable[[AnswerT], bool] = lambda _: True
@@ -79,7 +79,7 @@ class RegistryLookupCache(Generic[KeyT, AnswerT]):
                 known.fresh_until_s = now_s + REFRESH_INTERVAL_S
                 known = (lookup.done() and lookup.result()) or known
             return known.answer
-        if now_s < self._paused_until_s:
+        if now_s < self._fail_fast_until_s:
             raise self._unavailable_error()
         if key in self._lookups_in_progress and satisfies(
             earlier := await self._wait_for_lookup(key)
@@ -124,7 +124,7 @@ class RegistryLookupCache(Generic[KeyT, AnswerT]):
             self._last_failure = (
                 f"it gave no answer within {LOOKUP_TIMEOUT_S:g} s" if is_late else str(error)
             )
-            self._paused_until_s = loop.time() + FAILURE_PAUSE_S
+            self._fail_fast_until_s = loop.time() + FAILURE_PAUSE_S
         finally:
             del self._lookups_in_progress[key]
             lookup.set_result(known)

@@ -63,8 +63,8 @@ def version_of(
 
 def resolve_stored_schema(state: RegistryState, schema_id: int) -> SchemaWithReferences:
     """Return a registered schema together with all schemas that it refers to."""
-    content = state.content_of(schema_id)
-    return SchemaWithReferences(content, _collect_referenced(state, content))
+    content = state.schema_content_by_id(schema_id)
+    return SchemaWithReferences(content, _collect_referenced_schemas(state, content))
 
 
 def resolve_proposed_schema(
@@ -95,7 +95,7 @@ def resolve_proposed_schema(
         _resolve_reference(state, each, include_deleted) for each in content.references
     )
     content = content._replace(references=references)
-    source = SchemaWithReferences(content, _collect_referenced(state, content))
+    source = SchemaWithReferences(content, _collect_referenced_schemas(state, content))
     size_bytes = sum(len(each.text.encode()) for _, each in source.referenced)
     if size_bytes > REFERENCED_BYTES_MAX:
         raise StreamlogError(
@@ -139,7 +139,7 @@ def _resolve_reference(
     return reference._replace(version=found.number)
 
 
-def _collect_referenced(
+def _collect_referenced_schemas(
     state: RegistryState, content: SchemaContent
 ) -> tuple[tuple[tuple[str, int], SchemaContent], ...]:
     found: dict[tuple[str, int], SchemaContent] = {}
@@ -151,7 +151,7 @@ def _collect_referenced(
             if (subject, number) not in found:
                 version = state.versions.get((subject, number))
                 assert version is not None
-                visit(each := state.content_of(version.schema_id))
+                visit(each := state.schema_content_by_id(version.schema_id))
                 found[subject, number] = each
                 _check_reference_count(len(found))
 

@@ -65,17 +65,17 @@ class CachingSchemaParser:
             )
         return original._replace(text=parsed.canonical)
 
-    async def schema_message(
+    async def schema_to_proto(
         self, state: RegistryState, schema_id: int, *, serialized: bool
     ) -> pb.Schema:
         """Return the schema with this id as a protobuf message for a response.
 
         With `serialized`, a Protobuf schema is converted from .proto text to a serialized descriptor.
         """
-        content = state.content_of(schema_id)
+        content = state.schema_content_by_id(schema_id)
         if serialized and content.schema_type == pb.SCHEMA_TYPE_PROTOBUF:
             parsed = await self.parse(lookups.resolve_stored_schema(state, schema_id))
-            content = content._replace(text=await self.run_job(lambda: parsed.serialized))
+            content = content._replace(text=await self.run_on_worker(lambda: parsed.serialized))
         return content.to_proto()
 
     async def find_version_with_content(
@@ -89,7 +89,7 @@ class CachingSchemaParser:
         """Return the newest version that has this content, preferring versions that are not deleted."""
         ordered = sorted(versions, key=lambda each: (each.deleted, -each.number))
         for version in ordered:
-            if state.content_of(version.schema_id) == content:
+            if state.schema_content_by_id(version.schema_id) == content:
                 return version
         for version in ordered:
             if await self.has_same_content(state, version.schema_id, content, normalize=normalize):
@@ -109,7 +109,7 @@ class CachingSchemaParser:
         The stored text is reformatted first, because it may not be normalized, or another release may
         have written it.
         """
-        stored = state.content_of(schema_id)
+        stored = state.schema_content_by_id(schema_id)
         same_references = sorted(stored.references) == sorted(content.references)
         if stored.schema_type != content.schema_type or not same_references:
             return False
@@ -136,7 +136,7 @@ class CachingSchemaParser:
         Raises INVALID_SCHEMA if the schema has an invalid Avro default, which only an import accepts.
         """
         parsed = await self.parse(new)
-        name = level_name(level)
+        name = compatibility_level_name(level)
         if parsed.flaw:
             raise lookups.invalid_schema_error(parsed.flaw)
         if level == pb.COMPATIBILITY_LEVEL_NONE:
@@ -157,7 +157,7 @@ class CachingSchemaParser:
                         raise
                     why = f"This release cannot parse version {version.number}, so delete it"
                     return [f"{why} or set the compatibility level NONE. {error.message}"]
-            if problems := await self.run_job(
+            if problems := await self.run_on_worker(
                 partial(_find_incompatibilities, name, parsed, earlier)
             ):
                 return problems
@@ -170,7 +170,7 @@ class CachingSchemaParser:
         fingerprints = tuple((name, each.fingerprint) for name, each in references.items())
         key = content.schema_type, content.text, fingerprints
         if (schema := self._cache.get(key)) is None:
-            schema = await self.run_job(partial(_parse_content, content, references))
+            schema = await self.run_on_worker(partial(_parse_content, content, references))
         if self._cache.pop(key, None) is None:
             self._cached_bytes += _cache_cost_bytes(key)
         self._cache[key] = schema
@@ -179,7 +179,7 @@ class CachingSchemaParser:
             self._cached_bytes -= _cache_cost_bytes(oldest)
         return schema
 
-    async def run_job(self, work: Callable[[], ResultT]) -> ResultT:
+    async def run_on_worker(self, work: Callable[[], ResultT]) -> ResultT:
         """Run `work` off the event loop, after this parser's earlier jobs, and return its result."""
         outcomes: list[ResultT | Exception] = []
 
@@ -203,7 +203,7 @@ class CachingSchemaParser:
         return outcome
 
 
-def level_name(level: pb.CompatibilityLevel) -> str:
+def compatibility_level_name(level: pb.CompatibilityLevel) -> str:
     """Return the name of a compatibility level, such as "BACKWARD"."""
     return pb.CompatibilityLevel.Name(level).removeprefix("COMPATIBILITY_LEVEL_")
 

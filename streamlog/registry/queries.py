@@ -36,7 +36,7 @@ async def find_schema(context: RegistryCallContext, request: pb.FindSchemaReques
     ) is None:
         why = f"no version of subject {request.subject!r} has this schema; register it first"
         raise StreamlogError(Reason.UNKNOWN_SCHEMA, why, {"subject": request.subject})
-    schema = await parser.schema_message(state, found.schema_id, serialized=request.serialized)
+    schema = await parser.schema_to_proto(state, found.schema_id, serialized=request.serialized)
     return pb.FindSchemaResponse(version=found.to_proto(), schema=schema)
 
 
@@ -61,8 +61,8 @@ async def check_compatibility(
 async def get_schema(context: RegistryCallContext, request: pb.GetSchemaRequest) -> object:
     """Return the schema that has the requested id."""
     state = await context.current_state()
-    await _check_readable(context, state, request.schema_id)
-    schema = await context.parser.schema_message(
+    await _check_may_read_schema(context, state, request.schema_id)
+    schema = await context.parser.schema_to_proto(
         state, request.schema_id, serialized=request.serialized
     )
     return pb.GetSchemaResponse(schema=schema)
@@ -73,9 +73,11 @@ async def list_schema_uses(
 ) -> object:
     """Return a page of the subject versions that use the requested schema id."""
     state = await context.current_state()
-    await _check_readable(context, state, request.schema_id)
+    await _check_may_read_schema(context, state, request.schema_id)
     uses = state.versions_with_schema(request.schema_id, _parse_page_token(request.page_token))
-    page, token = await _visible_page(context, Operation.READ, uses, request.include_deleted)
+    page, token = await _page_of_permitted_versions(
+        context, Operation.READ, uses, request.include_deleted
+    )
     return pb.ListSchemaUsesResponse(versions=page, next_page_token=token)
 
 
@@ -90,7 +92,9 @@ async def list_subjects(context: RegistryCallContext, request: pb.ListSubjectsRe
         max(own, key=lambda each: (not each.deleted, each.number))
         for _, own in groupby(versions, attrgetter("subject"))
     )
-    page, token = await _visible_page(context, Operation.DESCRIBE, latest, request.include_deleted)
+    page, token = await _page_of_permitted_versions(
+        context, Operation.DESCRIBE, latest, request.include_deleted
+    )
     return pb.ListSubjectsResponse(latest_versions=page, next_page_token=token)
 
 
@@ -108,7 +112,7 @@ async def get_version(context: RegistryCallContext, request: pb.GetSubjectVersio
     state = await context.current_state()
     hidden = request.include_deleted
     version = lookups.version_of(state, request.subject, request.version, include_deleted=hidden)
-    schema = await context.parser.schema_message(
+    schema = await context.parser.schema_to_proto(
         state, version.schema_id, serialized=request.serialized
     )
     return pb.GetSubjectVersionResponse(version=version.to_proto(), schema=schema)
@@ -134,11 +138,12 @@ async def get_config(context: RegistryCallContext, request: pb.GetSubjectConfigR
     """Return a subject's settings, such as its compatibility level, or the registry's defaults."""
     state = await context.current_state()
     return pb.GetSubjectConfigResponse(
-        own=state.own_config(request.subject), effective=state.effective_config(request.subject)
+        own=state.explicit_subject_config(request.subject),
+        effective=state.effective_config(request.subject),
     )
 
 
-async def _check_readable(
+async def _check_may_read_schema(
     context: RegistryCallContext, state: RegistryState, schema_id: int
 ) -> None:
     """Raise unless the schema id exists and the caller may read at least one subject that uses it.
@@ -170,7 +175,7 @@ async def _check_readable(
     )
 
 
-async def _visible_page(
+async def _page_of_permitted_versions(
     context: RegistryCallContext,
     needed: Operation,
     versions: Iterable[RegistryVersionEntry],

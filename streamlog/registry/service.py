@@ -15,7 +15,7 @@ from google.protobuf.message import Message
 from replication.ports import IncomingCall, Service
 from streamlog.access.owners import owner_of
 from streamlog.access.permit import UserPermit
-from streamlog.cluster.view import ClusterView, require_version
+from streamlog.cluster.view import ClusterView, require_cluster_version
 from streamlog.coordinators.forwarding import CoordinatorForwarder
 from streamlog.model.cluster_version import (
     VERSION_WITH_EXPLICIT_SCHEMA_NUMBERS,
@@ -68,7 +68,7 @@ class SchemaService(CoordinatorForwarder[RegistryCoordinator]):
     def __init__(self, view: ClusterView, calls: PartitionLeaderCalls, registry: Registry) -> None:
         super().__init__("schemas", view, calls, registry, VERSION_WITH_SCHEMA_REGISTRY)
         self._parser = registry.parser
-        self._bytes_in_progress = SharedLimit(CALLS_BYTES_MAX)
+        self._request_bytes_limit = SharedLimit(CALLS_BYTES_MAX)
         for name in _HANDLERS:
             calls.register_with_owner(
                 name, _message_class(name, "Request"), partial(self._handle_at_leader, name)
@@ -135,7 +135,7 @@ class SchemaService(CoordinatorForwarder[RegistryCoordinator]):
         _check_request(name, request)
         if isinstance(request, pb.RegisterSchemaRequest) and request.version:
             # An older leader would ignore the number.
-            require_version(
+            require_cluster_version(
                 self._view,
                 "registrations with a version number",
                 VERSION_WITH_EXPLICIT_SCHEMA_NUMBERS,
@@ -155,10 +155,10 @@ class SchemaService(CoordinatorForwarder[RegistryCoordinator]):
         context = RegistryCallContext(leader, self._parser, self._view, owner)
         user = context.user
         size_bytes = CALL_OVERHEAD_BYTES + request.ByteSize()
-        if not self._bytes_in_progress.may_take(user, size_bytes):
-            why = f"the registry has too many calls in progress{self._bytes_in_progress.explain_refusal(user)}"
+        if not self._request_bytes_limit.may_take(user, size_bytes):
+            why = f"the registry has too many calls in progress{self._request_bytes_limit.describe_user_share(user)}"
             raise StreamlogError(Reason.OVERLOADED, why, retry_after_ms=100)
-        with self._bytes_in_progress.holding(user, size_bytes):
+        with self._request_bytes_limit.holding(user, size_bytes):
             return await _HANDLERS[name](context, request)
 
 

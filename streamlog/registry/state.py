@@ -108,7 +108,7 @@ class RegistryVersionEntry(NamedTuple):
         return StoredVersion(version=self.to_proto(), user=self.user)
 
 
-class _ReferenceLink(NamedTuple):
+class _ReferenceIndexEntry(NamedTuple):
     """An index entry which says that the schema `schema_id` refers to a version of a subject."""
 
     subject: str
@@ -136,11 +136,11 @@ class RegistryState(NamedTuple):
     configs: SortedItems[StoredConfig]
     schemas_by_content: SortedItems[RegistrySchemaEntry]
     versions_by_schema: SortedItems[RegistryVersionEntry]
-    reference_links: SortedItems[_ReferenceLink]
+    reference_links: SortedItems[_ReferenceIndexEntry]
     bytes_by_user: Mapping[str, int]
     """The bytes that each user holds of the registry's size."""
 
-    def content_of(self, schema_id: int) -> SchemaContent:
+    def schema_content_by_id(self, schema_id: int) -> SchemaContent:
         """Return the schema with this id, which must exist."""
         entry = self.schemas.get(schema_id)
         assert entry is not None
@@ -176,7 +176,7 @@ class RegistryState(NamedTuple):
         )
         return (each.schema_id for each in links)
 
-    def own_config(self, subject: str) -> pb.SubjectConfig:
+    def explicit_subject_config(self, subject: str) -> pb.SubjectConfig:
         """Return a copy of the settings that were set explicitly for a subject, without the defaults."""
         config = pb.SubjectConfig()
         if (stored := self.configs.get(subject)) is not None:
@@ -186,8 +186,8 @@ class RegistryState(NamedTuple):
     def effective_config(self, subject: str) -> pb.SubjectConfig:
         """Return the settings that apply to a subject, with every field set."""
         config = pb.SubjectConfig()
-        defaults = self.own_config(ALL_SUBJECTS)
-        for each in (_BUILT_IN_CONFIG, defaults, self.own_config(subject)):
+        defaults = self.explicit_subject_config(ALL_SUBJECTS)
+        for each in (_BUILT_IN_CONFIG, defaults, self.explicit_subject_config(subject)):
             config.MergeFrom(each)
         if defaults.mode == pb.SUBJECT_MODE_READONLY_OVERRIDE:
             config.mode = defaults.mode
@@ -258,7 +258,9 @@ class RegistryMachine(StateMachine[RegistryState, Command, RegistryChange]):
             SortedItems.of(attrgetter("subject"), configs),
             SortedItems.of(attrgetter("content", "schema_id"), schemas),
             SortedItems.of(attrgetter("schema_id", "subject", "number"), versions),
-            SortedItems.of(tuple, (link for each in schemas for link in _links_of(each))),
+            SortedItems.of(
+                tuple, (link for each in schemas for link in _reference_index_entries(each))
+            ),
             holdings,
         )
 
@@ -271,16 +273,16 @@ def _copy_config(config: StoredConfig) -> StoredConfig:
     return StoredConfig.FromString(config.SerializeToString())
 
 
-def _links_of(entry: RegistrySchemaEntry) -> list[_ReferenceLink]:
+def _reference_index_entries(entry: RegistrySchemaEntry) -> list[_ReferenceIndexEntry]:
     """Return one index entry for each subject version that the schema refers to, without duplicates."""
     links = (
-        _ReferenceLink(ref.subject, ref.version, entry.schema_id)
+        _ReferenceIndexEntry(ref.subject, ref.version, entry.schema_id)
         for ref in entry.content.references
     )
     return list(dict.fromkeys(links))
 
 
-def _charge_user(state: RegistryState, user: str, size_bytes: int) -> RegistryState:
+def _add_to_user_bytes(state: RegistryState, user: str, size_bytes: int) -> RegistryState:
     """Return the state with `size_bytes`, which may be negative, added to the user's usage."""
     holdings = dict(state.bytes_by_user)
     if held := holdings.pop(user, 0) + size_bytes:
@@ -290,9 +292,9 @@ def _charge_user(state: RegistryState, user: str, size_bytes: int) -> RegistrySt
 
 def _with_schema(state: RegistryState, entry: RegistrySchemaEntry) -> RegistryState:
     links = state.reference_links
-    for link in _links_of(entry):
+    for link in _reference_index_entries(entry):
         links = links.with_item(link)
-    return _charge_user(state, entry.user, entry.content.size_bytes())._replace(
+    return _add_to_user_bytes(state, entry.user, entry.content.size_bytes())._replace(
         last_schema_id=max(state.last_schema_id, entry.schema_id),
         schemas=state.schemas.with_item(entry),
         schemas_by_content=state.schemas_by_content.with_item(entry),
@@ -304,9 +306,9 @@ def _without_schema(state: RegistryState, schema_id: int) -> RegistryState:
     entry = state.schemas.get(schema_id)
     links = state.reference_links
     assert entry is not None
-    for link in _links_of(entry):
+    for link in _reference_index_entries(entry):
         links = links.without(link)
-    return _charge_user(state, entry.user, -entry.content.size_bytes())._replace(
+    return _add_to_user_bytes(state, entry.user, -entry.content.size_bytes())._replace(
         schemas=state.schemas.without(entry),
         schemas_by_content=state.schemas_by_content.without(entry),
         reference_links=links,
@@ -315,7 +317,7 @@ def _without_schema(state: RegistryState, schema_id: int) -> RegistryState:
 
 def _with_version(state: RegistryState, version: RegistryVersionEntry) -> RegistryState:
     state = _without_version(state, version.subject, version.number)
-    return _charge_user(state, version.user, ENTRY_OVERHEAD_BYTES)._replace(
+    return _add_to_user_bytes(state, version.user, ENTRY_OVERHEAD_BYTES)._replace(
         versions=state.versions.with_item(version),
         versions_by_schema=state.versions_by_schema.with_item(version),
     )
@@ -324,7 +326,7 @@ def _with_version(state: RegistryState, version: RegistryVersionEntry) -> Regist
 def _without_version(state: RegistryState, subject: str, number: int) -> RegistryState:
     if (version := state.versions.get((subject, number))) is None:
         return state
-    return _charge_user(state, version.user, -ENTRY_OVERHEAD_BYTES)._replace(
+    return _add_to_user_bytes(state, version.user, -ENTRY_OVERHEAD_BYTES)._replace(
         versions=state.versions.without(version),
         versions_by_schema=state.versions_by_schema.without(version),
     )
@@ -332,8 +334,8 @@ def _without_version(state: RegistryState, subject: str, number: int) -> Registr
 
 def _with_config(state: RegistryState, stored: StoredConfig) -> RegistryState:
     if (before := state.configs.get(stored.subject)) is not None:
-        state = _charge_user(state, before.user, -ENTRY_OVERHEAD_BYTES)
+        state = _add_to_user_bytes(state, before.user, -ENTRY_OVERHEAD_BYTES)
     if not stored.config.ByteSize():
         return state._replace(configs=state.configs.without(stored))
-    state = _charge_user(state, stored.user, ENTRY_OVERHEAD_BYTES)
+    state = _add_to_user_bytes(state, stored.user, ENTRY_OVERHEAD_BYTES)
     return state._replace(configs=state.configs.with_item(stored))

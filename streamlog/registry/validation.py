@@ -48,7 +48,7 @@ RecordPart = Literal["key", "value"]
 ResultT = TypeVar("ResultT")
 
 
-class _PartsBySchemaId(NamedTuple):
+class _KeysOrValuesBySchemaId(NamedTuple):
     """The keys or the values of some records, grouped by the schema id that they start with."""
 
     part: RecordPart
@@ -96,7 +96,7 @@ class SchemaValidator:
             tasks,
         )
         self._schemas_by_id = RegistryLookupCache(
-            registry.fetch_with_references, _size_bytes, SCHEMA_CACHE_BYTES_MAX, tasks
+            registry.fetch_with_references, _schema_cache_bytes, SCHEMA_CACHE_BYTES_MAX, tasks
         )
 
     async def check_batch(self, topic: Topic, draft: BatchDraft) -> None:
@@ -143,7 +143,7 @@ class SchemaValidator:
         return work() if on_loop else await self._worker.run(work)
 
     async def _find_violations(
-        self, topic: Topic, columns: list[_PartsBySchemaId]
+        self, topic: Topic, columns: list[_KeysOrValuesBySchemaId]
     ) -> AsyncGenerator[_Violation, None]:
         for column in columns:
             part = column.part
@@ -163,8 +163,8 @@ class SchemaValidator:
                     schema = await self._parser.parse(await self._schemas_by_id.get(schema_id))
                     left = indexes[::-1]
                     while left:
-                        check = partial(_check_payload_slice, column, schema_id, schema, left)
-                        for violation in await self._parser.run_job(check):
+                        check = partial(_validate_next_payloads, column, schema_id, schema, left)
+                        for violation in await self._parser.run_on_worker(check):
                             yield violation
 
 
@@ -186,7 +186,9 @@ def _iterate_record_chunks(draft: BatchDraft) -> Iterator[Sequence[KeyAndValue]]
         yield RecordSet.FromString(serialized).records
 
 
-def _group_by_schema_id(topic: Topic, records: Sequence[KeyAndValue]) -> list[_PartsBySchemaId]:
+def _group_by_schema_id(
+    topic: Topic, records: Sequence[KeyAndValue]
+) -> list[_KeysOrValuesBySchemaId]:
     """Group records by the schema id at the start of their keys, and likewise of their values.
 
     Keys or values that the topic does not validate are skipped.
@@ -208,7 +210,7 @@ def _group_by_schema_id(topic: Topic, records: Sequence[KeyAndValue]) -> list[_P
         for header, found in by_header.items():
             split = split_header(header)
             indexes.setdefault(None if split is None else split[0], []).extend(found)
-        columns.append(_PartsBySchemaId(part, level == "payload", records, indexes))
+        columns.append(_KeysOrValuesBySchemaId(part, level == "payload", records, indexes))
     return columns
 
 
@@ -228,8 +230,8 @@ def _describe_unregistered_id(subject: str, schema_id: int | None, *, has_versio
     )
 
 
-def _check_payload_slice(
-    column: _PartsBySchemaId, schema_id: int, schema: Schema, left: list[int]
+def _validate_next_payloads(
+    column: _KeysOrValuesBySchemaId, schema_id: int, schema: Schema, left: list[int]
 ) -> list[_Violation]:
     """Validate some of the remaining records against a schema, and return the violations.
 
@@ -249,6 +251,6 @@ def _check_payload_slice(
     return violations
 
 
-def _size_bytes(source: SchemaWithReferences) -> int:
+def _schema_cache_bytes(source: SchemaWithReferences) -> int:
     contents = (source.content, *(content for _, content in source.referenced))
     return sum(ENTRY_OVERHEAD_BYTES + each.size_bytes() for each in contents)

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from enum import StrEnum
 
 from streamlog.schemas.limits import CHECK_STEPS_MAX, PROBLEMS_MAX, LimitExceeded, StepBudget
-from streamlog.schemas.schema import Comparison, Schema
+from streamlog.schemas.schema import CompatibilityCheckContext, Schema
 
 
 class Compatibility(StrEnum):
@@ -70,7 +70,7 @@ def _compare_with_version(
         return []
     problems = []
     if not level.startswith("FORWARD"):
-        problems += new.problems_reading(old, Comparison(True, name, budget))
+        problems += new.problems_reading(old, CompatibilityCheckContext(True, name, budget))
     if not level.startswith("BACKWARD"):
-        problems += old.problems_reading(new, Comparison(False, name, budget))
+        problems += old.problems_reading(new, CompatibilityCheckContext(False, name, budget))
     return problems

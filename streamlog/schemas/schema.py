@@ -26,7 +26,7 @@ class SchemaType(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Comparison:
+class CompatibilityCheckContext:
     """The context of one backward or forward compatibility check between two schemas.
 
     One schema, the reader, must be able to read the data of the other, the writer.
@@ -111,7 +111,7 @@ class Schema(ABC):
         self.decode(payload)
 
     @abstractmethod
-    def problems_reading(self, writer: Self, comparison: Comparison) -> list[str]:
+    def problems_reading(self, writer: Self, comparison: CompatibilityCheckContext) -> list[str]:
         """Return the reasons why this schema cannot read the data of another one.
 
         Raises:

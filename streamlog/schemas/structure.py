@@ -28,7 +28,9 @@ def structure_of(schema: Schema, payload: bytes) -> AvroType | JsonSchemaNode | 
     if isinstance(schema, AvroSchema | JsonSchema):
         return schema._root  # noqa: SLF001  # This module is a part of the formats.
     assert isinstance(schema, ProtobufSchema)
-    return schema._message_class_at(tuple(wire.read_indexes(payload)[0])).DESCRIPTOR  # noqa: SLF001
+    return schema._message_class_for_indexes(  # noqa: SLF001
+        tuple(wire.read_message_indexes(payload)[0])
+    ).DESCRIPTOR
 
 
 def message_of(schema: Schema, payload: bytes) -> Any:

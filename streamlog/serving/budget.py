@@ -22,19 +22,19 @@ class ByteBudget:
     def __init__(self, limit: int) -> None:
         self.wait_count = 0
         """How many calls of `take` had to wait."""
-        self._shares = SharedLimit(limit)
+        self._bytes_by_user = SharedLimit(limit)
         self._waiters: dict[str, deque[tuple[int, asyncio.Future[None]]]] = {}
         """The waiting calls of each user, with the users in turn order. No queue is empty."""
 
     @property
     def limit(self) -> int:
         """The configured limit, which is also the most bytes that a single user can hold."""
-        return self._shares.limit
+        return self._bytes_by_user.limit
 
     @property
     def used(self) -> int:
         """The number of bytes that all users hold."""
-        return self._shares.used
+        return self._bytes_by_user.used
 
     @property
     def has_waiters(self) -> bool:
@@ -43,13 +43,13 @@ class ByteBudget:
 
     def fits(self, size: int, user: str = ANONYMOUS) -> bool:
         """Return whether the user can take `size` bytes now."""
-        if self._waiters and (user in self._waiters or not self._may_go_next(user)):
+        if self._waiters and (user in self._waiters or not self._may_be_served_next(user)):
             return False
         return self._has_room(size, user)
 
     async def take(self, size: int, user: str = ANONYMOUS) -> None:
         """Reserve `size` bytes, waiting until they are available. A cancelled call reserves nothing."""
-        shares = self._shares
+        shares = self._bytes_by_user
         if (not self._waiters and shares.used + size <= shares.limit) or self.fits(size, user):
             shares.take(user, size)
             return
@@ -67,52 +67,54 @@ class ByteBudget:
 
     def overdraw(self, size: int, user: str = ANONYMOUS) -> None:
         """Reserve bytes at once, even beyond the limit, for memory that is already in use."""
-        self._shares.take(user, size)
+        self._bytes_by_user.take(user, size)
 
     def set_limit(self, limit: int) -> None:
         """Change the limit. Bytes that are already taken stay taken."""
-        self._shares.limit = limit
+        self._bytes_by_user.limit = limit
         self._serve_waiters()
 
     def give_back(self, size: int, user: str = ANONYMOUS) -> None:
         """Give back `size` bytes that the user took."""
-        self._shares.take(user, -size)
-        assert self._shares.held_by(user) >= 0, (user, size)
+        self._bytes_by_user.take(user, -size)
+        assert self._bytes_by_user.held_by(user) >= 0, (user, size)
         if self._waiters:
             self._serve_waiters()
 
     def _has_room(self, size: int, user: str) -> bool:
-        shares = self._shares
+        shares = self._bytes_by_user
         if shares.used == 0 or shares.used + size <= shares.limit:
             return True
         return shares.available_to(user) >= max(size, 1)
 
-    def _may_go_next(self, user: str) -> bool:
+    def _may_be_served_next(self, user: str) -> bool:
         """Return whether this user may be served ahead of the other waiting users.
 
         That is so if the user is first in line, or holds fewer bytes than the user who is. Call this only
         while somebody is waiting.
         """
         first = next(iter(self._waiters))
-        return user == first or self._shares.held_by(user) < self._shares.held_by(first)
+        return user == first or self._bytes_by_user.held_by(user) < self._bytes_by_user.held_by(
+            first
+        )
 
     def _serve_waiters(self) -> None:
-        while self._waiters and (user := self._next_user()) is not None:
+        while self._waiters and (user := self._next_user_to_serve()) is not None:
             queue = self._waiters[user]
             size, waiter = queue.popleft()
             is_served = not waiter.done()
             if is_served or not queue:
                 del self._waiters[user]
             if is_served:
-                self._shares.take(user, size)
+                self._bytes_by_user.take(user, size)
                 waiter.set_result(None)
                 if queue:
                     self._waiters[user] = queue
 
-    def _next_user(self) -> str | None:
+    def _next_user_to_serve(self) -> str | None:
         """Return a user whose oldest waiting `take` can now be granted or was cancelled, or None."""
         for user, queue in self._waiters.items():
             size, waiter = queue[0]
-            if waiter.done() or (self._may_go_next(user) and self._has_room(size, user)):
+            if waiter.done() or (self._may_be_served_next(user) and self._has_room(size, user)):
                 return user
         return None

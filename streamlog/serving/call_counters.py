@@ -27,7 +27,7 @@ class CountedCall:
     As a context manager, it calls `end` on exit.
     """
 
-    __slots__ = ("_began_ms", "_clock", "_count_refusal", "_counters", "_name")
+    __slots__ = ("_began_ms", "_clock", "_count_refusal", "_counters", "_method_name")
 
     def __init__(
         self,
@@ -36,7 +36,7 @@ class CountedCall:
         clock: Clock,
         count_refusal: Callable[[str, str], None],
     ) -> None:
-        self._name = name
+        self._method_name = name
         self._counters = counters
         self._clock = clock
         self._count_refusal = count_refusal
@@ -51,7 +51,7 @@ class CountedCall:
         counters.ended_calls += 1
         counters.total_duration_ms += self._clock.monotonic_ms() - self._began_ms
         if isinstance(error, StreamlogError):
-            self._count_refusal(self._name, error.reason.name)
+            self._count_refusal(self._method_name, error.reason.name)
 
     def __enter__(self) -> None:
         pass

@@ -27,15 +27,15 @@ class HandlerFactory:
     """
 
     def __init__(self) -> None:
-        self._is_open = False
+        self._is_accepting_calls = False
 
     def start_accepting(self) -> None:
         """Let all handlers from this factory accept calls, because the node is ready."""
-        self._is_open = True
+        self._is_accepting_calls = True
 
     def stop_accepting(self) -> None:
         """Make all handlers reject new calls. Open streams continue until the listener closes."""
-        self._is_open = False
+        self._is_accepting_calls = False
 
     def unary(
         self, kind: type[RequestT], method: Callable[[RequestT], Awaitable[Message]]
@@ -66,7 +66,7 @@ class HandlerFactory:
         async def handle(call: IncomingCall, data: bytes) -> bytes:
             try:
                 if not early:
-                    self._check_open()
+                    self._check_accepting_calls()
                 return await method(call, data)
             except Exception as error:
                 raise to_call_failed(to_streamlog_error(error)) from error
@@ -78,15 +78,15 @@ class HandlerFactory:
 
         async def handle(stream: ServerStream) -> None:
             try:
-                self._check_open()
+                self._check_accepting_calls()
                 await method(stream)
             except StreamlogError as error:
                 raise to_call_failed(error) from error
 
         return handle
 
-    def _check_open(self) -> None:
-        if not self._is_open:
+    def _check_accepting_calls(self) -> None:
+        if not self._is_accepting_calls:
             raise StreamlogError(
                 Reason.METADATA_UNAVAILABLE,
                 "the node has not joined its cluster yet, or is stopping",

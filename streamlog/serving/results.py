@@ -36,12 +36,12 @@ class ResultSender(Generic[ResultT]):
         self._response_class = response
         self._loop = asyncio.get_running_loop()
         self._queued_results: list[ResultT] = []
-        self._outstanding_count = 0
+        self._unsent_result_count = 0
         self._send_task: asyncio.Task[None] | None = None
-        self._results_sent = Wakeup()
-        self._call_interrupter: asyncio.Timeout | None = None
+        self._results_sent_wakeup = Wakeup()
+        self._cancel_scope: asyncio.Timeout | None = None
         """A timeout around the call. A failed sender makes it expire, which interrupts the reader."""
-        self._failure: Exception | None = None
+        self._send_error: Exception | None = None
 
     async def serve(self, reader: Awaitable[None]) -> None:
         """Await `reader`, which handles the stream's requests, and then wait until all results are sent.
@@ -49,32 +49,32 @@ class ResultSender(Generic[ResultT]):
         A StreamlogError is raised as CallFailed. Other errors of reading or sending pass through.
         """
         try:
-            async with asyncio.timeout(None) as self._call_interrupter:
+            async with asyncio.timeout(None) as self._cancel_scope:
                 await reader
-                while self._outstanding_count:
-                    await self._results_sent.wait()
+                while self._unsent_result_count:
+                    await self._results_sent_wakeup.wait()
         except StreamlogError as error:
             raise to_call_failed(error) from error
         except TimeoutError as error:
-            raise self._failure or error from None
+            raise self._send_error or error from None
         finally:
-            self._call_interrupter = None
+            self._cancel_scope = None
             await cancel_and_wait(self._send_task)
 
     async def receive(self) -> bytes | None:
         """Read the stream's next request, after waiting while too many results are still unsent."""
         while len(self._queued_results) >= QUEUED_RESULTS_MAX:
-            await self._results_sent.wait()
+            await self._results_sent_wakeup.wait()
         return await self._stream.receive()
 
     def expect_result(self) -> None:
         """Note that `add` will be called once more, so that `serve` waits for that result."""
-        self._outstanding_count += 1
+        self._unsent_result_count += 1
 
     def add(self, result: ResultT) -> None:
         """Queue a result for sending."""
         self._queued_results.append(result)
-        if self._send_task is None and self._call_interrupter is not None:
+        if self._send_task is None and self._cancel_scope is not None:
             self._send_task = self._loop.create_task(self._send_queued())
 
     async def _send_queued(self) -> None:
@@ -83,11 +83,11 @@ class ResultSender(Generic[ResultT]):
                 results = self._queued_results
                 self._queued_results = []
                 await self._stream.send(self._response_class(results=results).SerializeToString())
-                self._outstanding_count -= len(results)
+                self._unsent_result_count -= len(results)
         except Exception as error:
-            self._failure = error
-            if self._call_interrupter is not None:
-                self._call_interrupter.reschedule(self._loop.time())
+            self._send_error = error
+            if self._cancel_scope is not None:
+                self._cancel_scope.reschedule(self._loop.time())
         else:
             self._send_task = None
-            self._results_sent.notify()
+            self._results_sent_wakeup.notify()

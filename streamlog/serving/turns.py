@@ -15,7 +15,7 @@ from typing import TypeVar
 ClientT = TypeVar("ClientT")
 
 
-def oldest_of_busiest(addresses: Mapping[ClientT, str]) -> ClientT:
+def oldest_client_of_busiest_address(addresses: Mapping[ClientT, str]) -> ClientT:
     """Choose a client to disconnect: the oldest one from the IP address with the most clients.
 
     `addresses` maps each client to its address, oldest first.

@@ -49,7 +49,7 @@ class LoadedCheckpoint:
     damage_reasons: Sequence[str]
 
 
-def path_of(generation: int) -> str:
+def checkpoint_path(generation: int) -> str:
     """Return the path of a checkpoint, relative to the data directory."""
     return f"{DIRECTORY}/{generation:016x}{_SUFFIX}"
 
@@ -80,10 +80,10 @@ async def write_serialized(disk: Disk, generation: int, content: bytes) -> None:
     """
     await disk.make_directory(DIRECTORY)
     await disk.sync_directory("")
-    await write_sealed(disk, path_of(generation), _MAGIC, FORMAT_VERSION, content)
+    await write_sealed(disk, checkpoint_path(generation), _MAGIC, FORMAT_VERSION, content)
     for older in await _list_generations(disk):
         if older <= generation - GENERATIONS_KEPT:
-            await disk.remove(path_of(older))
+            await disk.remove(checkpoint_path(older))
 
 
 async def load_newest(disk: Disk, directory_id: int | None) -> LoadedCheckpoint:
@@ -95,7 +95,7 @@ async def load_newest(disk: Disk, directory_id: int | None) -> LoadedCheckpoint:
     generations = await _list_generations(disk)
     damaged: list[str] = []
     for generation in sorted(generations, reverse=True):
-        path = path_of(generation)
+        path = checkpoint_path(generation)
         try:
             sealed = await read_sealed(disk, path, _MAGIC, FORMAT_VERSION)
             if sealed is None:

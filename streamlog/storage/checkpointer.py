@@ -23,7 +23,7 @@ from replication.ports import Disk
 from replication.types import GroupId, NodeId, PeerJournalPosition, split_128_bits
 from streamlog.storage import checkpoint
 from streamlog.storage.damage import DamageReports
-from streamlog.storage.group.group_capture import CapturedGroup
+from streamlog.storage.group.group_capture import CapturedGroupState
 from streamlog.storage.group.group_log import GroupLog
 from streamlog.storage.journal.journal import Journal
 from streamlog.storage.store_settings import StoreSettings
@@ -53,8 +53,8 @@ class Checkpointer:
         self._damage = damage
         self._on_failed = on_failed
         self._generation = 0
-        self._previous_first_file = 0
-        self.first_needed_file = 0
+        self._previous_first_journal_file = 0
+        self.first_needed_journal_file = 0
         """The sequence number of the first journal file that a retained checkpoint needs."""
         self._serialized_groups: dict[GroupId, bytes] = {}
         self._changed_groups: dict[GroupId, None] = {}
@@ -72,14 +72,14 @@ class Checkpointer:
         self.bytes_written = 0
         self._bytes_since_checkpoint = 0
         self._checkpoint_requested = asyncio.Event()
-        self._timer: asyncio.TimerHandle | None = None
+        self._interval_timer: asyncio.TimerHandle | None = None
         self._task: asyncio.Task[None] | None = None
         self._stopping = False
 
-    def resume_from(self, generation: int, first_file_sequence: int) -> None:
+    def resume_from_checkpoint(self, generation: int, first_file_sequence: int) -> None:
         """Continue the generation numbers from the checkpoint that recovery started from."""
         self._generation = generation
-        self._previous_first_file = first_file_sequence
+        self._previous_first_journal_file = first_file_sequence
 
     def start(self) -> None:
         """Start the background task that takes checkpoints."""
@@ -89,17 +89,17 @@ class Checkpointer:
         """Stop taking checkpoints, and wait for the one in progress."""
         self._stopping = True
         self._checkpoint_requested.set()
-        if self._timer is not None:
-            self._timer.cancel()
-            self._timer = None
+        if self._interval_timer is not None:
+            self._interval_timer.cancel()
+            self._interval_timer = None
         if self._task is not None:
             await self._task
 
     def mark_changed(self, group_id: GroupId) -> None:
         """Note that the Raft group has changed, so that the next checkpoint stores its new state."""
         self._changed_groups[group_id] = None
-        if self._timer is None and self._task is not None and not self._stopping:
-            self._timer = asyncio.get_running_loop().call_later(
+        if self._interval_timer is None and self._task is not None and not self._stopping:
+            self._interval_timer = asyncio.get_running_loop().call_later(
                 self._settings.checkpoint_interval_ms / 1000, self._on_interval_elapsed
             )
 
@@ -141,9 +141,9 @@ class Checkpointer:
         """Fsync the changed Raft groups, write the checkpoint, and release unneeded journal files."""
         journal = self._journal
         self._bytes_since_checkpoint = 0
-        if self._timer is not None:
-            self._timer.cancel()
-            self._timer = None
+        if self._interval_timer is not None:
+            self._interval_timer.cancel()
+            self._interval_timer = None
         # Recovery treats missing frames up to this LSN as lost, so they must all be durable.
         begin_lsn = journal.durable_lsn
         first_file = journal.file_holding(begin_lsn + 1)
@@ -153,7 +153,7 @@ class Checkpointer:
         for group_id, group in captured.items():
             self._serialized_groups[group_id] = group.message
         self._generation += 1
-        kept_from = min(first_file, self._previous_first_file)
+        kept_from = min(first_file, self._previous_first_journal_file)
         high, low = split_128_bits(self._directory_id)
         message = storage_pb2.Checkpoint(
             generation=self._generation,
@@ -176,8 +176,8 @@ class Checkpointer:
         )
         self.bytes_written += await checkpoint.write(self._disk, message, self._serialized_groups)
         self.checkpoint_count += 1
-        self._previous_first_file = first_file
-        self.first_needed_file = kept_from
+        self._previous_first_journal_file = first_file
+        self.first_needed_journal_file = kept_from
         journal.release_below(kept_from)
         if journal.free_bytes < 2 * self._settings.journal.file_bytes:
             journal.release_below(first_file)
@@ -186,9 +186,9 @@ class Checkpointer:
             if log is not None:
                 log.on_checkpointed(group)
 
-    async def _capture_groups(self, group_ids: list[GroupId]) -> dict[GroupId, CapturedGroup]:
+    async def _capture_groups(self, group_ids: list[GroupId]) -> dict[GroupId, CapturedGroupState]:
         """Fsync the files of these Raft groups, a few groups at a time, and return each group's state."""
-        captured: dict[GroupId, CapturedGroup] = {}
+        captured: dict[GroupId, CapturedGroupState] = {}
         waiting = iter(group_ids)
 
         async def work() -> None:
@@ -214,5 +214,5 @@ class Checkpointer:
                 return  # The failure was already reported.
 
     def _on_interval_elapsed(self) -> None:
-        self._timer = None
+        self._interval_timer = None
         self.request_checkpoint()

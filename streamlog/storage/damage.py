@@ -87,7 +87,7 @@ class DamageReports:
         for listener in self._listeners:
             listener()
 
-    def close_report(
+    def clear_damage(
         self, group_id: GroupId, start: Position, *, repaired: bool, of_snapshot: bool = False
     ) -> None:
         """Stop listing a range as damaged, because it was repaired or is no longer part of its log."""

@@ -72,14 +72,14 @@ class DiskSpace:
         called while the disk has room.
         """
         self._disk = disk
-        self._reserve_bytes = reserve_bytes
+        self._reserve_target_bytes = reserve_bytes
         self._on_full = on_full
-        self._on_room = on_room
+        self._on_space_available = on_room
         self._file: DiskFile | None = None
         self._reserve_file_bytes = 0
         self._reserve_lock = asyncio.Lock()
         self._free_bytes = 0
-        self._appended_bytes = 0
+        self._unmeasured_bytes = 0
         self._early_poll_due = asyncio.Event()
         self._poll_task: asyncio.Task[None] | None = None
         self._is_full = False
@@ -101,12 +101,12 @@ class DiskSpace:
 
     def set_reserve_bytes(self, reserve_bytes: int) -> None:
         """Set how much disk space the reserve file should hold back for emergencies."""
-        self._reserve_bytes = reserve_bytes
+        self._reserve_target_bytes = reserve_bytes
 
     @property
     def free_bytes(self) -> int:
         """The estimated free space, including the reserve."""
-        return max(0, self._free_bytes - self._appended_bytes)
+        return max(0, self._free_bytes - self._unmeasured_bytes)
 
     @property
     def is_full(self) -> bool:
@@ -123,15 +123,19 @@ class DiskSpace:
 
         An `essential` append goes to a log that must keep working, and may use most of the reserve.
         """
-        kept = self._reserve_bytes // ESSENTIAL_DIVISOR if essential else self._reserve_bytes
+        kept = (
+            self._reserve_target_bytes // ESSENTIAL_DIVISOR
+            if essential
+            else self._reserve_target_bytes
+        )
         free = self.free_bytes
         if free - size_bytes < kept:
             raise DiskFull(size_bytes, max(0, free - kept))
 
     def count_appended_bytes(self, size_bytes: int) -> None:
         """Subtract bytes that will be written to segment files from the estimate of the free space."""
-        self._appended_bytes += size_bytes
-        if self._appended_bytes >= POLL_AFTER_BYTES:
+        self._unmeasured_bytes += size_bytes
+        if self._unmeasured_bytes >= POLL_AFTER_BYTES:
             self._early_poll_due.set()
 
     async def release_reserve(self, size_bytes: int) -> bool:
@@ -164,32 +168,32 @@ class DiskSpace:
 
     async def _poll_free_space(self) -> None:
         """Measure the free space, refill the reserve, and report whether the disk is full."""
-        before = self._appended_bytes
+        before = self._unmeasured_bytes
         async with self._reserve_lock:
             free = await self._disk.free_bytes()
-            if self._reserve_file_bytes != self._reserve_bytes:
+            if self._reserve_file_bytes != self._reserve_target_bytes:
                 free -= await self._resize_reserve(free)
             self._free_bytes = free + self._reserve_file_bytes
         # Bytes appended before the poll may not be written yet, so half of them stay counted.
-        self._appended_bytes = self._appended_bytes - before + before // 2
+        self._unmeasured_bytes = self._unmeasured_bytes - before + before // 2
         # Leaving the full state takes extra space (hysteresis), so that the state does not flap.
-        enough = self._reserve_bytes + (
-            self._reserve_bytes // HEADROOM_DIVISOR if self._is_full else 0
+        enough = self._reserve_target_bytes + (
+            self._reserve_target_bytes // HEADROOM_DIVISOR if self._is_full else 0
         )
         if self._free_bytes < enough:
             self._report_full()
         else:
             self._is_full = False
-            self._on_room()
+            self._on_space_available()
 
     async def _resize_reserve(self, free_bytes: int) -> int:
         """Resize the reserve file towards its target size, as space allows. Return the bytes added."""
-        file = await self._open_reserve(create=self._reserve_bytes > 0)
+        file = await self._open_reserve(create=self._reserve_target_bytes > 0)
         if file is None:
             return 0
         before = self._reserve_file_bytes
-        room = free_bytes - self._reserve_bytes // HEADROOM_DIVISOR
-        after = min(self._reserve_bytes, before + max(0, room))
+        room = free_bytes - self._reserve_target_bytes // HEADROOM_DIVISOR
+        after = min(self._reserve_target_bytes, before + max(0, room))
         if after != before:
             try:
                 await file.truncate(after)
@@ -225,7 +229,7 @@ class DiskSpace:
         self._is_full = True
         self._on_full(
             f"the disk is full: {self.free_bytes >> 20} MiB are left, and disk.reserve.bytes"
-            f" ({self._reserve_bytes >> 20} MiB) is reserved for the node. Records are refused, and reads"
+            f" ({self._reserve_target_bytes >> 20} MiB) is reserved for the node. Records are refused, and reads"
             " continue. To free space: remove other programs' files, delete topics, or lower retention.ms"
         )
 

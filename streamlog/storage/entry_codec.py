@@ -35,8 +35,8 @@ from streamlog.model.batch import (
 )
 from streamlog.model.record_set import (
     MalformedPayload,
+    batch_draft_from_values,
     decode_payload,
-    draft_of_values,
     new_compressor,
     new_decompressor,
 )
@@ -53,7 +53,7 @@ _LOG_STATE_PARSERS: Final[Mapping[int, Callable[[bytes], object]]] = {
 """Parsers for the control records that the log state reads later, where parsing must not fail."""
 
 
-def topic_identity(group: GroupCreation) -> int:
+def topic_id_for_frames(group: GroupCreation) -> int:
     """Return the topic id to write into a Raft group's batches, or the group's id if it has no topic."""
     return group.topic_id if group.kind == "partition" else int(group.group_id)
 
@@ -89,9 +89,9 @@ class BatchEntryCodec:
 
     def records(self, group: GroupCreation, values: Sequence[bytes], wall_ms: int) -> BatchDraft:
         """Build one batch that holds each of the 1 to 16,384 values as a record without a key."""
-        return draft_of_values(
+        return batch_draft_from_values(
             values,
-            topic_id=topic_identity(group),
+            topic_id=topic_id_for_frames(group),
             partition=group.partition,
             timestamp_ms=wall_ms,
             compressor=self._compressor,
@@ -105,7 +105,7 @@ class BatchEntryCodec:
         Raises LogCorrupt if a frame has a wrong length, CRC, topic or partition, or does not begin
         where the previous frame ends.
         """
-        topic_id = topic_identity(group)
+        topic_id = topic_id_for_frames(group)
         if (codec := compiled_frames.codec) and (
             run := codec.split_frames(
                 frames, topic_id, group.partition, group.slot_bits, BatchHeader, EntryMeta
@@ -205,7 +205,7 @@ def _control_draft(
 ) -> BatchDraft:
     return draft_of_payload(
         record.SerializeToString(),
-        topic_id=topic_identity(group),
+        topic_id=topic_id_for_frames(group),
         partition=group.partition,
         record_count=1,
         timestamp_ms=wall_ms,

@@ -20,7 +20,7 @@ _VERSION_WITHOUT_IDENTITY: Final = 1
 _IDENTITY: Final = struct.Struct("<QQQIQ")
 
 
-async def write_log_file(
+async def write_file_with_log_identity(
     disk: Disk,
     path: str,
     magic: bytes,
@@ -41,7 +41,7 @@ async def write_log_file(
     await write_sealed(disk, path, magic, LOG_FILE_VERSION, content, head + prefix)
 
 
-async def read_log_file(
+async def read_file_with_log_identity(
     disk: Disk, path: str, magic: bytes, identity: SegmentIdentity | None
 ) -> bytes | None:
     """Return the content of a log's snapshot or `.state` file, or None if the file does not exist.

@@ -14,7 +14,7 @@ from typing import Final
 from replication.errors import LogCorrupt, StorageFailed
 from replication.ports import Disk
 from replication.types import LogPosition, Position, Term
-from streamlog.storage.log_file import read_log_file, write_log_file
+from streamlog.storage.log_file import read_file_with_log_identity, write_file_with_log_identity
 from streamlog.storage.sealed_file import DamagedFile, UnknownVersion
 from streamlog.storage.segments.segment_file import SegmentIdentity
 
@@ -29,10 +29,12 @@ async def save(
 
     Raises OSError.
     """
-    await write_log_file(disk, path, _MAGIC, identity, data, _HEAD.pack(through.end, through.term))
+    await write_file_with_log_identity(
+        disk, path, _MAGIC, identity, data, _HEAD.pack(through.end, through.term)
+    )
 
 
-async def load_for_start(
+async def load_covering_log_start(
     disk: Disk, path: str, identity: SegmentIdentity, start: Position, *, freed_by_snapshots: bool
 ) -> tuple[LogPosition, bytes] | None:
     """Load a state machine's snapshot, and check that it covers the entries below the log's `start`.
@@ -80,7 +82,7 @@ async def load(
     Raises LogCorrupt, OSError, or StorageFailed if a newer release wrote it.
     """
     try:
-        content = await read_log_file(disk, path, _MAGIC, identity)
+        content = await read_file_with_log_identity(disk, path, _MAGIC, identity)
     except UnknownVersion as error:
         raise StorageFailed("reading a snapshot", str(error)) from error
     except DamagedFile as error:

@@ -36,7 +36,7 @@ def decode_memberships(messages: Iterable[storage_pb2.MembershipAt]) -> Membersh
     return tuple((Position(m.offset), membership_from_proto(m.membership)) for m in messages)
 
 
-def log_starts_of(entries: Iterable[EntryMeta]) -> LogStartsAt:
+def log_start_moves_in(entries: Iterable[EntryMeta]) -> LogStartsAt:
     """Return the offset and new start of each entry that moves the log's start."""
     return tuple((e.base, e.log_start) for e in entries if e.log_start is not None)
 

@@ -43,7 +43,7 @@ from streamlog.storage.segments.segment_logs import (
     SegmentLogFactory,
     group_directory,
     log_directory,
-    names_of_other_copies,
+    names_of_other_generations,
     parse_group_directory,
 )
 from streamlog.storage.segments.segment_resources import SegmentResources, SegmentSettings
@@ -134,7 +134,7 @@ class NodeStore:
             self.journal,
             self.settings.journal_purge_interval_ms,
             checkpoint=self.checkpoint_now,
-            first_needed_file=lambda: self._checkpointer.first_needed_file,
+            first_needed_file=lambda: self._checkpointer.first_needed_journal_file,
             disk_is_full=lambda: self.space.is_full,
             on_failed=self.fail,
         )
@@ -143,11 +143,11 @@ class NodeStore:
         self._tasks: dict[asyncio.Task[None], None] = {}
         self._unwritten_bytes_by_group: dict[GroupId, int] = {}
         self._unwritten_bytes = 0
-        self._next_sweep_bytes = 0
+        self._next_write_out_at_bytes = 0
         """The value of `appended_bytes` before which unwritten logs are not swept again."""
         self.appended_bytes = 0
-        self._direct_bytes = 0
-        self._journal_bytes_seen = 0
+        self._direct_append_bytes = 0
+        self._counted_journal_bytes = 0
         self._failure: StorageFailed | None = None
         self._stopped = False
         self.lsn_known_to_peers = 0
@@ -156,7 +156,7 @@ class NodeStore:
         """
         self.recovery_result: RecoveryResult | None = None
         """The findings of recovery. `start` sets them."""
-        self.unclean_start = False
+        self.had_unclean_shutdown = False
         """Whether the previous shutdown was not clean. `start` sets it."""
 
     # replication.log.ReplicaLogStore.
@@ -262,7 +262,7 @@ class NodeStore:
             appended_bytes=self.appended_bytes,
             journal_bytes=journal.bytes_written,
             segment_bytes=self.appended_bytes - self._unwritten_bytes,
-            direct_bytes=self._direct_bytes,
+            direct_bytes=self._direct_append_bytes,
             checkpoint_bytes=self._checkpointer.bytes_written,
             flushes=journal.flushes,
             frames=journal.frames,
@@ -310,18 +310,18 @@ class NodeStore:
         return [log for log in self._all_logs.values() if log.creation.topic_id == topic_id]
 
     @property
-    def is_deleting(self) -> bool:
+    def has_pending_deletions(self) -> bool:
         """Whether the files of some deleted log may still exist."""
         return bool(self._deletions)
 
-    async def has_other_copies(self, log: GroupLog) -> bool:
+    async def has_other_generations(self, log: GroupLog) -> bool:
         """Return whether a second copy of the log is on the disk because of a snapshot install.
 
         That is either the copy that is being received, or the replaced log that is not removed yet.
         """
         generation = log.generation
         names = await self._disk.list_directory(group_directory(log.creation.group_id))
-        return bool(names_of_other_copies(names, generation))
+        return bool(names_of_other_generations(names, generation))
 
     async def unknown_log_directories(self) -> list[str]:
         """Return the non-empty directories that look like a Raft group's, but match no known group."""
@@ -385,8 +385,8 @@ class NodeStore:
         if pending_bytes:
             self._unwritten_bytes_by_group[group_id] = pending_bytes
         limit = self.settings.unwritten_bytes_max
-        if self._unwritten_bytes > limit and self.appended_bytes >= self._next_sweep_bytes:
-            self._next_sweep_bytes = self.appended_bytes + limit // 8
+        if self._unwritten_bytes > limit and self.appended_bytes >= self._next_write_out_at_bytes:
+            self._next_write_out_at_bytes = self.appended_bytes + limit // 8
             excess = self._unwritten_bytes - limit // 2
             for oldest, size in list(self._unwritten_bytes_by_group.items()):
                 if excess <= 0:
@@ -397,7 +397,7 @@ class NodeStore:
 
     def count_direct_append(self, size_bytes: int) -> None:
         """Count the bytes of a large append that bypassed the journal for its segment file."""
-        self._direct_bytes += size_bytes
+        self._direct_append_bytes += size_bytes
         self._checkpointer.count_written_bytes(size_bytes)
 
     def spawn(self, work: Coroutine[None, None, None], name: str) -> asyncio.Task[None]:
@@ -423,12 +423,12 @@ class NodeStore:
     # Private helpers.
 
     async def _start(self) -> None:
-        self.unclean_start = await mark_running(self._disk)
+        self.had_unclean_shutdown = await mark_running(self._disk)
         recovered = await StoreRecovery(
             self._disk, self._journal_id, self.segment_logs, heard_lsn=self.lsn_known_to_peers
         ).run()
         self.recovery_result = recovered
-        recovered.log_findings(unclean=self.unclean_start)
+        recovered.log_findings(unclean=self.had_unclean_shutdown)
         self.damage.journal_has_gaps = recovered.journal_has_gaps
         await self.journal.open(
             next_lsn=recovered.next_lsn,
@@ -436,7 +436,7 @@ class NodeStore:
             old_sequences=recovered.journal_sequences,
             released_below=recovered.released_below_sequence,
         )
-        self._checkpointer.resume_from(
+        self._checkpointer.resume_from_checkpoint(
             recovered.checkpoint_generation, recovered.first_file_sequence
         )
         self._checkpointer.deleted_groups.update(dict.fromkeys(recovered.deleted_groups))
@@ -455,8 +455,8 @@ class NodeStore:
         await self.space.start(self._on_space_poll_failed)
         await self._checkpointer.take_checkpoint()
         for log in self._all_logs.values():
-            await log.resume_start_move()
-        if self.unclean_start:
+            await log.resume_log_start_move()
+        if self.had_unclean_shutdown:
             for log in self._all_logs.values():
                 await self._remove_install_leftovers(log)
         self.journal.start()
@@ -491,7 +491,7 @@ class NodeStore:
         )
         log = GroupLog(creation, state, segments, self, lsn=0)
         self._all_logs[group_id] = log
-        log.journal_creation()
+        log.write_creation_to_journal()
         return log
 
     async def _remove_group(self, group_id: GroupId) -> None:
@@ -502,7 +502,7 @@ class NodeStore:
             # A reader may have opened a file after the log was closed. Close it, because a later
             # replica of the group may create files with the same names.
             files = self.segment_logs.resources.files
-            await files.forget_directory(group_directory(group_id))
+            await files.evict_directory(group_directory(group_id))
         except OSError as error:
             self.fail(StorageFailed(f"removing group {group_id}", str(error)))
             return
@@ -527,7 +527,7 @@ class NodeStore:
         """
         directory = group_directory(log.creation.group_id)
         names = await self._disk.list_directory(directory)
-        for name in names_of_other_copies(names, log.generation):
+        for name in names_of_other_generations(names, log.generation):
             if name.endswith(".snapshot"):
                 await remove_file(self._disk, f"{directory}/{name}")
             else:
@@ -539,8 +539,8 @@ class NodeStore:
     def _on_journal_flushed(self) -> None:
         """Notify the listener, in one call, of all writes that a journal flush has made durable."""
         written = self.journal.counters.bytes_written
-        self._checkpointer.count_written_bytes(written - self._journal_bytes_seen)
-        self._journal_bytes_seen = written
+        self._checkpointer.count_written_bytes(written - self._counted_journal_bytes)
+        self._counted_journal_bytes = written
         completed = self._completed_writes
         self._completed_writes = {}
         if completed and self._listener is not None and self._failure is None:

@@ -79,10 +79,10 @@ class BatchValidator:
         its range).
         """
         payload = batch.payload
-        check_size(payload, max_batch_bytes)
+        check_batch_size(payload, max_batch_bytes)
         draft = draft_from_message(batch, payload, topic_id)
         _check_flags(draft.format_and_flags & ~allowed_flags)
-        _check_ranges(draft)
+        _check_header_ranges(draft)
         checksum = payload_crc32c(draft, payload)
         if checksum != draft.payload_checksum:
             raise StreamlogError(
@@ -123,7 +123,7 @@ class BatchValidator:
             )
 
 
-def check_size(payload: bytes, max_batch_bytes: int) -> None:
+def check_batch_size(payload: bytes, max_batch_bytes: int) -> None:
     """Raise BATCH_TOO_LARGE if the payload exceeds `max_batch_bytes`."""
     if len(payload) > max_batch_bytes:
         raise StreamlogError(
@@ -148,7 +148,7 @@ def _check_flags(flags: int) -> None:
         raise invalid_field_error("codec", codec, f"{CODEC_NONE} (none) or {CODEC_ZSTD} (zstd)")
 
 
-def _check_ranges(draft: BatchDraft) -> None:
+def _check_header_ranges(draft: BatchDraft) -> None:
     count = draft.record_count
     if not 1 <= count <= RECORDS_PER_BATCH_MAX:
         raise invalid_field_error("record_count", count, f"1 to {RECORDS_PER_BATCH_MAX}")

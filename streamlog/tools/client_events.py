@@ -40,10 +40,10 @@ class EventNoteHandler(logging.Handler):
     def __init__(self, note: Callable[[str], object], *events: str) -> None:
         """Create a handler that calls `note` with a message, in the thread that logs the event."""
         super().__init__()
-        self._note = note
-        self._texts = {event: _NOTES_BY_EVENT[event] for event in events}
+        self._notify_user = note
+        self._formatters_by_event = {event: _NOTES_BY_EVENT[event] for event in events}
 
     def emit(self, record: logging.LogRecord) -> None:
         """Send the user the message for this log record, if it is one of the chosen events."""
-        if text_of := self._texts.get(record.msg):
-            self._note(text_of(record))
+        if text_of := self._formatters_by_event.get(record.msg):
+            self._notify_user(text_of(record))

@@ -33,7 +33,9 @@ class DeclarationMismatch(NamedTuple):
     wanted: Any
 
 
-def options_of(existing: Exchange | MessagingQueue | MessagingBinding) -> dict[str, Any]:
+def declaration_options_of(
+    existing: Exchange | MessagingQueue | MessagingBinding,
+) -> dict[str, Any]:
     """Return an existing exchange, queue or binding as keyword arguments of its `Admin` declaration."""
     if isinstance(existing, Exchange):
         return asdict(existing) | {"exchange_type": existing.type}

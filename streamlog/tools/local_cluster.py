@@ -315,7 +315,7 @@ class LocalCluster:
     def kill(self, node: int) -> None:
         """Kill a node with SIGKILL, and wait for it to exit."""
         self.signal(node, signal.SIGKILL)
-        _reap(self._processes[node])
+        _reap_process(self._processes[node])
 
     def signal(self, node: int, number: signal.Signals) -> None:
         """Send the Unix signal with this number to a node's process."""
@@ -336,7 +336,7 @@ class LocalCluster:
         for process in self._processes.values():
             if process.poll() is None:
                 process.kill()
-            _reap(process)
+            _reap_process(process)
 
     async def await_ready(self) -> None:
         """Wait until every started node is ready. Raises CommandFailed if one exits or hangs."""
@@ -423,7 +423,7 @@ async def serves(network: Network | Connector, address: str, timeout_ms: float) 
     return bool(status == health_pb2.HealthCheckResponse.SERVING)
 
 
-def _reap(process: subprocess.Popen[bytes]) -> None:
+def _reap_process(process: subprocess.Popen[bytes]) -> None:
     """Wait for a process to exit, and close the pipe to its standard input."""
     process.wait()
     if process.stdin is not None:

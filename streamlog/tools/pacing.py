@@ -30,17 +30,17 @@ class Pacer:
         self._interval_s = 1 / per_second
         self._now = now
         self._behind_s_max = behind_s_max
-        self._due_s = now()
+        self._next_due_at_s = now()
 
     async def wait_for_turn(self) -> float:
         """Wait until the next action is due, and return its scheduled time, but no future time."""
         now_s = self._now()
-        wait_s = self._due_s - now_s
+        wait_s = self._next_due_at_s - now_s
         if wait_s > AHEAD_S_MAX:
             await asyncio.sleep(wait_s)
             now_s = self._now()
         elif wait_s < -self._behind_s_max:
-            self._due_s = now_s - self._behind_s_max
-        due_s = min(self._due_s, now_s)
-        self._due_s += self._interval_s
+            self._next_due_at_s = now_s - self._behind_s_max
+        due_s = min(self._next_due_at_s, now_s)
+        self._next_due_at_s += self._interval_s
         return due_s

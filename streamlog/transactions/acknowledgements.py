@@ -61,7 +61,8 @@ class QueueAcknowledgements(CoordinatorForwarder[QueueCoordinator]):
         )
         group = queue.stream_group
         rows = [
-            group.pending.row_of(id_from_proto(each)) if group else None for each in request.entries
+            group.pending.message_id_of(id_from_proto(each)) if group else None
+            for each in request.entries
         ]
         ids += [range(row, row + 1) for row in rows if row is not None]
         # Of two clients that acknowledge an entry, the second must be told that it was not pending.

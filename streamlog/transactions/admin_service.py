@@ -54,7 +54,7 @@ class TransactionAdminService:
         self._calls = data.leader_calls
         self._clock = clock
         self._transactions = transactions
-        self._inspection = TransactionInspector(view, data, transactions, groups, clock)
+        self._inspector = TransactionInspector(view, data, transactions, groups, clock)
 
     def service(self, handlers: HandlerFactory) -> Service:
         """Return TransactionAdminService for the listeners."""
@@ -86,7 +86,7 @@ class TransactionAdminService:
         )
         for number in range(int(start[1]), len(topic.partitions)):
             page_request.limit = size - len(response.transactions)
-            page = await self._inspection.list_page(
+            page = await self._inspector.list_page(
                 (topic.topic_id, number), page_request, owner_of(call)
             )
             response.transactions.extend(page.transactions)
@@ -96,7 +96,7 @@ class TransactionAdminService:
                 return response
             page_request.bucket = 0
             page_request.after = ""
-        lost = self._lost_summaries(await self._inspection.find())
+        lost = self._lost_summaries(await self._inspector.find())
         response.transactions.extend(e for e in lost if call.permit.allows(e.transactional_id))
         return response
 
@@ -170,7 +170,7 @@ class TransactionAdminService:
     async def _find_transactions(self, name: str) -> TransactionSearchResult:
         self._transactions.check_id(name)
         if self._transactions.topic.known_topic is not None:
-            found = await self._inspection.find(name)
+            found = await self._inspector.find(name)
             if found.entries or found.lost:
                 return found
         raise StreamlogError(

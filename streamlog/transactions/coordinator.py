@@ -81,13 +81,13 @@ class _LeaderState:
 
     def __init__(self, expire: Callable[[], Awaitable[None]]) -> None:
         self.active: dict[str, _ActiveTransaction] = {}
-        self.connected_ms: dict[str, float] = {}
+        self.newest_connection_ms: dict[str, float] = {}
         """For each id, when its newest connection that added to a transaction was opened."""
         self.pause = CommitPause()
-        self._expire = expire
+        self._expire_unused_ids = expire
 
     def background_tasks(self) -> Sequence[Coroutine[Any, Any, None]]:
-        return [run_periodically(self._expire, lambda: EXPIRE_CHECK_MS)]
+        return [run_periodically(self._expire_unused_ids, lambda: EXPIRE_CHECK_MS)]
 
     def end(self, reason: Exception) -> None:
         del reason
@@ -171,13 +171,18 @@ class TransactionCoordinator(
             leading = self.leader_state()
             entry = self.state.get(name)
             if entry is not None and entry.producer == producer:
-                leading.connected_ms[name] = connected_ms
+                leading.newest_connection_ms[name] = connected_ms
         command = AddToTransaction(
-            name, self._now_ms(), producer, partitions, groups, self._marked_serial(name)
+            name,
+            self._now_ms(),
+            producer,
+            partitions,
+            groups,
+            self._serial_with_stored_markers(name),
         )
         return cast("int", await self._run_command(command))
 
-    async def confirm_membership(
+    async def confirm_added_to_transaction(
         self,
         name: str,
         producer: Producer,
@@ -195,7 +200,7 @@ class TransactionCoordinator(
 
         def serial_in(entry: Entry | None) -> int:
             entry = machine.require_current_producer(entry, name, producer)
-            return machine.serial_if_added(entry, partitions, groups)
+            return machine.require_added_to_transaction(entry, partitions, groups)
 
         with suppress(StreamlogError):  # A majority confirms every refusal.
             if marked_serial and (serial := serial_in(self.state.get(name))) > marked_serial:
@@ -208,7 +213,7 @@ class TransactionCoordinator(
         The producer may then have abandoned the older connection.
         """
         lead = self._leader_state
-        return lead is not None and connected_ms < lead.connected_ms.get(name, connected_ms)
+        return lead is not None and connected_ms < lead.newest_connection_ms.get(name, connected_ms)
 
     async def end_transaction(
         self, name: str, producer: Producer, *, commit: bool, new_epoch: bool
@@ -217,7 +222,7 @@ class TransactionCoordinator(
 
         Unless a partition is slow, readers see the outcome by the time this returns.
         """
-        marked = self._marked_serial(name)
+        marked = self._serial_with_stored_markers(name)
         ended = await self._run_command(
             EndTransaction(name, self._now_ms(), producer, commit, new_epoch, marked_serial=marked)
         )
@@ -309,10 +314,10 @@ class TransactionCoordinator(
         for entry in self.state:
             if entry.phase.is_active:
                 elapsed_ms = max(0, self._now_ms() - entry.began_at_ms)
-                self._track(leading, entry, entry.timeout_ms - elapsed_ms)
+                self._track_transaction(leading, entry, entry.timeout_ms - elapsed_ms)
             if entry.writer == entry.producer:
                 # The producer may have added to its transaction on a connection to another node.
-                leading.connected_ms[entry.transactional_id] = self._clock.monotonic_ms()
+                leading.newest_connection_ms[entry.transactional_id] = self._clock.monotonic_ms()
         return leading
 
     def update_leader_state(
@@ -325,9 +330,9 @@ class TransactionCoordinator(
             if active is not None and not (is_active and entry and entry.serial == active.serial):
                 leading.active.pop(name).finish()
             if is_active and entry is not None:
-                self._track(leading, entry, entry.timeout_ms)
+                self._track_transaction(leading, entry, entry.timeout_ms)
             if entry is None:
-                leading.connected_ms.pop(name, None)
+                leading.newest_connection_ms.pop(name, None)
 
     def on_machine_failed(self, failure: StateMachineFailed) -> None:
         report_failure(failure)
@@ -337,7 +342,7 @@ class TransactionCoordinator(
 
     # Driving transactions to their end.
 
-    def _track(self, leading: _LeaderState, entry: Entry, left_ms: float) -> None:
+    def _track_transaction(self, leading: _LeaderState, entry: Entry, left_ms: float) -> None:
         """Make sure that an active transaction has a task that drives it to its end.
 
         Wake that task if the transaction's commit or abort is decided.
@@ -420,7 +425,7 @@ class TransactionCoordinator(
             return True
         return await _is_set_within(active.markers_stored, MARKER_WAIT_S)
 
-    def _marked_serial(self, name: str) -> int | None:
+    def _serial_with_stored_markers(self, name: str) -> int | None:
         """Return the serial of an id's ending transaction if all its markers are stored, or else None."""
         active = None if self._leader_state is None else self._leader_state.active.get(name)
         return active.serial if active is not None and active.markers_stored.is_set() else None

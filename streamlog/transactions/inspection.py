@@ -124,7 +124,7 @@ class TransactionInspector(CoordinatorForwarder[TransactionCoordinator]):
 
     async def find(self, name: str = "") -> TransactionSearchResult:
         """Find the open transactions of one transactional id, or of all."""
-        openings, unchecked = await self._search_openings(name)
+        openings, unchecked = await self._search_open_transactions(name)
         entries = await self._fetch_entries(
             [name] if name else (p.transactional_id for p in openings)
         )
@@ -138,7 +138,7 @@ class TransactionInspector(CoordinatorForwarder[TransactionCoordinator]):
             or (each.group or each.partition) not in awaited[each.transactional_id]
         ]
         if lost:
-            openings, unchecked = await self._search_openings(name)
+            openings, unchecked = await self._search_open_transactions(name)
         return TransactionSearchResult(
             openings, entries, [each for each in lost if each in openings], unchecked
         )
@@ -157,7 +157,9 @@ class TransactionInspector(CoordinatorForwarder[TransactionCoordinator]):
                     entries[each.transactional_id] = mapping.entry_from_proto(each)
         return entries
 
-    async def _search_openings(self, name: str) -> tuple[dict[TransactionPart, pb.Opening], int]:
+    async def _search_open_transactions(
+        self, name: str
+    ) -> tuple[dict[TransactionPart, pb.Opening], int]:
         """Ask all leaders which transactions are open in their partitions and consumer groups.
 
         Also return the number of partitions for which no leader answered.
@@ -230,7 +232,7 @@ class TransactionInspector(CoordinatorForwarder[TransactionCoordinator]):
         self, _: LocalPartition, request: pb.SearchRequest
     ) -> pb.SearchResponse:
         response = pb.SearchResponse()
-        oldest = _OldestOpenings(request.transactional_id)
+        oldest = _OldestOpenTransactions(request.transactional_id)
         for count, key in enumerate(await self._all_partitions(), start=1):
             await _yield_periodically(count)
             with suppress(StreamlogError):
@@ -239,7 +241,7 @@ class TransactionInspector(CoordinatorForwarder[TransactionCoordinator]):
         response.openings.extend(oldest.sorted())
         return response
 
-    async def _search_partition(self, key: PartitionId, oldest: _OldestOpenings) -> bool:
+    async def _search_partition(self, key: PartitionId, oldest: _OldestOpenTransactions) -> bool:
         """Add a partition's open transactions to `oldest`. Return False unless this node leads it."""
         partition = self._partitions.find(*key)
         if not (partition.is_leader and partition.group.is_established_leader):
@@ -264,7 +266,7 @@ class TransactionInspector(CoordinatorForwarder[TransactionCoordinator]):
         return True
 
 
-class _OldestOpenings:
+class _OldestOpenTransactions:
     """Collects the OPENINGS_MAX oldest transactions that are open in partitions or consumer groups.
 
     If a transactional id is given, only that id's transactions count.

@@ -48,11 +48,11 @@ class InternalTransactions(CoordinatorForwarder[TransactionCoordinator]):
         super().__init__(
             "atomic commits", view, calls, transactions, VERSION_WITH_QUEUE_TRANSACTIONS
         )
-        self._writes = transactions.writes
+        self._transactional_writes = transactions.writes
         self._clock = clock
         self.participants = transactions.markers.participants
         self._first_seen_ms: dict[markers.StagedTransaction, float] = {}
-        topic_access.admit_transaction = self._admit
+        topic_access.admit_transaction = self._admit_append
         calls.register(_BEGIN, pb.BeginRequest, self._serve_begin)
         calls.register(_COMMIT, pb.Writer, self._serve_commit)
 
@@ -75,7 +75,7 @@ class InternalTransactions(CoordinatorForwarder[TransactionCoordinator]):
 
         The caller must record its work for the transaction before its next `await`.
         """
-        return await self._writes.join(
+        return await self._transactional_writes.join(
             at, TransactionWriter(writer.transactional_id, _producer_of(writer), True)
         )
 
@@ -93,16 +93,18 @@ class InternalTransactions(CoordinatorForwarder[TransactionCoordinator]):
         ]:
             with suppress(StreamlogError):
                 if (
-                    answer := await self._writes.request_abort(name, producer_id, serial)
+                    answer := await self._transactional_writes.request_abort(
+                        name, producer_id, serial
+                    )
                 ).is_unknown:
                     marker = pb.MarkerRequest(
                         producer_id=producer_id, serial=serial, committed=answer.is_committed
                     )
                     await self._calls.call(to, markers.MARKER_METHOD, marker, pb.MarkerResponse)
 
-    async def _admit(self, partition: LocalPartition, request: AppendRequest) -> None:
+    async def _admit_append(self, partition: LocalPartition, request: AppendRequest) -> None:
         producer = Producer(request.producer_id, request.epoch)
-        await self._writes.admit(
+        await self._transactional_writes.admit(
             partition, TransactionWriter(request.transactional_id, producer, True)
         )
 

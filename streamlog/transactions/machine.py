@@ -155,7 +155,7 @@ class TransactionMachine(StateMachine[TransactionTable, TransactionCommand, Reco
             case EndTransaction():
                 return _decide_end(entry, command)
             case InterruptTransaction() | CompleteTransaction() | ExpireTransactionalId():
-                record = _decide_internal(entry, command) if entry else None
+                record = _decide_coordinator_command(entry, command) if entry else None
                 return CommandDecision((record,) if record else (), record or entry)
             case _:
                 assert_never(command)
@@ -224,7 +224,7 @@ def require_current_producer(
     )
 
 
-def serial_if_added(
+def require_added_to_transaction(
     entry: Entry, partitions: Sequence[tuple[int, int]], groups: Sequence[str]
 ) -> int:
     """Return the serial of the running transaction, which must have these partitions and groups.
@@ -247,7 +247,7 @@ def _decide_first_init(state: TransactionTable, command: InitProducer) -> Comman
         raise StreamlogError(
             Reason.TOO_MANY_TRANSACTIONAL_IDS,
             f"this coordinator has {used} of at most {IDS_MAX} transactional ids"
-            f"{shares.explain_refusal(command.user, held)}: reuse ids, or lower transactional.id.expiration.ms",
+            f"{shares.describe_user_share(command.user, held)}: reuse ids, or lower transactional.id.expiration.ms",
         )
     if command.spare_id is None:
         raise ProducerIdNeeded
@@ -310,7 +310,7 @@ def _decide_add(entry: Entry, command: AddToTransaction) -> CommandDecision[Reco
 
 
 def _decide_end(entry: Entry | None, command: EndTransaction) -> CommandDecision[Record]:
-    if entry is not None and _is_repeated(entry, command):
+    if entry is not None and _is_repeated_end(entry, command):
         is_own_epoch = command.new_epoch and command.producer == entry.predecessor
         return CommandDecision((), entry.producer if is_own_epoch else command.producer)
     entry = require_current_producer(entry, command.transactional_id, command.producer)
@@ -332,7 +332,7 @@ def _decide_end(entry: Entry | None, command: EndTransaction) -> CommandDecision
     return CommandDecision((entry,), entry.producer)
 
 
-def _is_repeated(entry: Entry, command: EndTransaction) -> bool:
+def _is_repeated_end(entry: Entry, command: EndTransaction) -> bool:
     """Return whether a commit or an abort repeats one that the producer has already made."""
     if command.commit and command.producer in entry.committers:
         return True
@@ -342,7 +342,7 @@ def _is_repeated(entry: Entry, command: EndTransaction) -> bool:
     )
 
 
-def _decide_internal(
+def _decide_coordinator_command(
     entry: Entry, command: InterruptTransaction | CompleteTransaction | ExpireTransactionalId
 ) -> Record | None:
     match command:

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import Final, NamedTuple, Protocol
 
-from consumer_groups.commands import EndStaging
+from consumer_groups.commands import ResolveStagedOffsets
 from consumer_groups.types import GroupName
 from replication.ports import Clock
 from streamlog.cluster.view import ClusterView
@@ -113,7 +113,7 @@ class TransactionMarkers:
     ) -> MarkerResponse:
         topic = self._view.topic_by_id(partition.topic_id)
         if topic and (participant := self.participants.get(topic.name)):
-            partition.transactions.coordinator_queries.invalidate(marker.producer_id)
+            partition.transactions.coordinator_queries.invalidate_queries(marker.producer_id)
             await participant.apply_marker(partition, marker)
             return MarkerResponse()
         if not marker.group:
@@ -124,10 +124,10 @@ class TransactionMarkers:
         coordinator = self._groups.coordinator(partition.creation.group_id)
         if coordinator is None or coordinator.group is not partition.group:
             raise leader_unavailable_error("the group's coordinator is being started")
-        partition.transactions.coordinator_queries.invalidate(marker.producer_id)
+        partition.transactions.coordinator_queries.invalidate_queries(marker.producer_id)
         name = GroupName(marker.group)
         now_ms = self._clock.wall_ms()
         await coordinator.end_staging(
-            EndStaging(name, marker.producer_id, marker.serial, marker.committed, now_ms)
+            ResolveStagedOffsets(name, marker.producer_id, marker.serial, marker.committed, now_ms)
         )
         return MarkerResponse()

@@ -20,8 +20,8 @@ class CommitPause:
     def __init__(self) -> None:
         self.cut_id: int | None = None
         """The cut for which commits are paused, if any."""
-        self._is_over = asyncio.Event()
-        self._expiry: asyncio.TimerHandle | None = None
+        self._ended_event = asyncio.Event()
+        self._expiry_timer: asyncio.TimerHandle | None = None
 
     def begin(self, cut_id: int) -> None:
         """Pause commits.
@@ -31,17 +31,17 @@ class CommitPause:
         if self.cut_id is not None:
             raise leader_unavailable_error("another backup is taking its cut")
         self.cut_id = cut_id
-        self._is_over.clear()
-        self._expiry = asyncio.get_running_loop().call_later(PAUSE_S_MAX, self.end)
+        self._ended_event.clear()
+        self._expiry_timer = asyncio.get_running_loop().call_later(PAUSE_S_MAX, self.end)
 
     def end(self) -> None:
         """Let the waiting commits continue."""
         self.cut_id = None
-        self._is_over.set()
-        if self._expiry is not None:
-            self._expiry.cancel()
+        self._ended_event.set()
+        if self._expiry_timer is not None:
+            self._expiry_timer.cancel()
 
     async def wait(self) -> None:
         """Wait until commits are not paused."""
         while self.cut_id is not None:
-            await self._is_over.wait()
+            await self._ended_event.wait()

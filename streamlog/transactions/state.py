@@ -119,7 +119,7 @@ class TransactionTable:
             case Entry():
                 bucket[name] = record
                 if before is None:
-                    holdings = _with_id_count(holdings, record.user, 1)
+                    holdings = _with_adjusted_id_count(holdings, record.user, 1)
             case Extended():
                 if before is not None:
                     bucket[name] = replace(
@@ -130,7 +130,7 @@ class TransactionTable:
             case Expired():
                 if before is not None:
                     del bucket[name]
-                    holdings = _with_id_count(holdings, before.user, -1)
+                    holdings = _with_adjusted_id_count(holdings, before.user, -1)
             case _:
                 assert_never(record)
         return TransactionTable(
@@ -153,7 +153,7 @@ def _bucket_of(transactional_id: str) -> int:
     return (zlib.crc32(transactional_id.encode()) >> 16) % BUCKETS
 
 
-def _with_id_count(holdings: Mapping[str, int], user: str, more: int) -> Mapping[str, int]:
+def _with_adjusted_id_count(holdings: Mapping[str, int], user: str, more: int) -> Mapping[str, int]:
     changed = {**holdings, user: holdings.get(user, 0) + more}
     if not changed[user]:
         del changed[user]

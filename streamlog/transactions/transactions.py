@@ -131,7 +131,7 @@ class TransactionalWrites(CoordinatorForwarder[TransactionCoordinator]):
         super().__init__("transactions", cluster.view, calls, coordinators, version)
         self._check_id = check_id
         calls.register(_JOIN, pb.JoinRequest, self._serve_join)
-        calls.register(_ABANDON, pb.AbandonRequest, self._serve_abandon)
+        calls.register(_ABANDON, pb.AbandonRequest, self._serve_abort_request)
 
     async def admit(self, partition: LocalPartition, writer: TransactionWriter) -> None:
         """Open the writer's transaction in a partition, so that it may append batches there.
@@ -225,7 +225,9 @@ class TransactionalWrites(CoordinatorForwarder[TransactionCoordinator]):
         self, partition: LocalPartition, request: pb.JoinRequest
     ) -> pb.JoinResponse:
         coordinator = self._local_coordinator(partition)
-        confirm = partial(coordinator.confirm_membership, marked_serial=request.marked_serial)
+        confirm = partial(
+            coordinator.confirm_added_to_transaction, marked_serial=request.marked_serial
+        )
         serial = await (coordinator.add_to_transaction if request.add else confirm)(
             request.transactional_id,
             Producer(request.producer.producer_id, request.producer.epoch),
@@ -234,7 +236,7 @@ class TransactionalWrites(CoordinatorForwarder[TransactionCoordinator]):
         )
         return pb.JoinResponse(serial=serial)
 
-    async def _serve_abandon(
+    async def _serve_abort_request(
         self, partition: LocalPartition, request: pb.AbandonRequest
     ) -> pb.AbandonResponse:
         phase = await self._local_coordinator(partition).interrupt(

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from streamlog.cli.backup.session import open_repository
+from streamlog.cli.backup.session import open_backup_repository
 from streamlog.tools.local_cluster import LocalCluster
 from tests.compatibility.make_archive import SETTINGS, contents, scheduled
 from tests.compatibility.stored_history import COMPACTED
@@ -66,7 +66,7 @@ async def test_its_cluster_continues_it_and_still_knows_its_erasures(tmp_path):
         for location in (old, new):
             shell.ok("backup", "create", location)
             shell.ok("backup", "verify", location)
-            with open_repository(location) as repository:
+            with open_backup_repository(location) as repository:
                 saved = await repository.state(
                     (await repository.choose_manifest(None)).erasures, "erasures"
                 )

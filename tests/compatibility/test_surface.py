@@ -13,7 +13,7 @@ import typer.main
 
 from contract.pages.commands import leaves
 from streamlog.cli.main import build
-from streamlog.model.settings.setting import current_key
+from streamlog.model.settings.setting import resolve_renamed_key
 from tests.compatibility.surface import SETTINGS, Facts, breaks, of_signature, surface
 
 pytestmark = pytest.mark.quick
@@ -47,7 +47,7 @@ def test_settings_take_the_values_they_took(commit: str) -> None:
     settings = {key: each for kind in SETTINGS.values() for key, each in kind.items()}
     for key, values in RECORDED[commit]["ranges"].items():
         for value in values:
-            settings[current_key(key)].parse(str(value))
+            settings[resolve_renamed_key(key)].parse(str(value))
 
 
 @pytest.mark.parametrize(

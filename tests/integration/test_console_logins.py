@@ -184,7 +184,7 @@ async def test_sessions_end_with_age_and_beyond_their_number(node, monkeypatch):
     assert await kept.of(first) is kept.anonymous
     session = await kept.of(second)
     assert session is not kept.anonymous
-    session.ends_at_s -= sessions.LIFETIME_S
+    session.expires_at_s -= sessions.LIFETIME_S
     assert await kept.of(second) is kept.anonymous
     await kept.close()
 

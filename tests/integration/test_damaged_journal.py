@@ -15,8 +15,8 @@ from streamlog.storage.journal.frame import (
     FrameKind,
     checksum_salt,
     decode_file_header,
+    decode_flush_mark,
     decode_frame,
-    decode_mark,
     round_up_to_blocks,
 )
 from tests.support.patience import PATIENT
@@ -47,7 +47,7 @@ def flushes(path: Path) -> list[tuple[int, int]]:
             0,
             MARK_FRAME_BYTES,
         )
-        mark = decode_mark(frame[1]) if frame and frame[0].kind is FrameKind.MARK else None
+        mark = decode_flush_mark(frame[1]) if frame and frame[0].kind is FrameKind.MARK else None
         if mark is None:
             at += BLOCK_BYTES
             continue

@@ -15,7 +15,7 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 
 from streamlog.adapters.identity.jwt_keys import CLOCK_LEEWAY_MS
 from streamlog.client.sync import Admin
-from streamlog.tools.dev_cluster.api_key import provide_api_key
+from streamlog.tools.dev_cluster.api_key import ensure_admin_api_key
 from streamlog.tools.local_cluster import HOST, LocalCluster, free_ports
 from tests.support.patience import PATIENCE_S
 from tests.support.processes.node_processes import until
@@ -57,7 +57,7 @@ def node(tmp_path_factory):
             patch.setenv("STREAMLOG_OIDC_AUDIENCE", "streamlog")
             patch.setenv("STREAMLOG_HANDSHAKE_TIMEOUT_MS", "60000")
             asyncio.run(node.start())
-        asyncio.run(provide_api_key(node))
+        asyncio.run(ensure_admin_api_key(node))
         with Admin(node.bootstrap, security=node.security) as admin:
             admin.create_topic("orders")
         yield node

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from streamlog.tools import local_cluster
-from streamlog.tools.dev_cluster.api_key import provide_api_key
+from streamlog.tools.dev_cluster.api_key import ensure_admin_api_key
 from streamlog.tools.local_cluster import LocalCluster
 from tests.support.processes.sqs_gateway import aws_variables, gateway
 
@@ -18,7 +18,7 @@ def variables(tmp_path_factory):
     node = LocalCluster(tmp_path_factory.mktemp("node"), 1, secure=True)
     try:
         asyncio.run(node.start())
-        asyncio.run(provide_api_key(node))
+        asyncio.run(ensure_admin_api_key(node))
         key = node.token_file.read_text().strip()
         options = "--ca-file", node.ca_file, "--keys-file", node.token_file
         with gateway(node.bootstrap, *options) as running:

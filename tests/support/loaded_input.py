@@ -27,7 +27,7 @@ def load(content, form, *, block_bytes=1 << 18, **options):
     blocks = [data[at : at + block_bytes] for at in range(0, len(data), block_bytes)]
     loaded, number = Loaded(), 1
     try:
-        splitter, parse = InputOptions(template=form, **options).build_reader(
+        splitter, parse = InputOptions(template=form, **options).build_splitter_and_parser(
             0, None, loaded.notes.append
         )
         for block in [*blocks, b""]:

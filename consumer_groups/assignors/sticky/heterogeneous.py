@@ -52,12 +52,12 @@ class _AssignmentBuilder:
     def __init__(
         self, subscribers: Sequence[Subscriber], partition_counts: Mapping[TopicId, int]
     ) -> None:
-        self._members = [subscriber.member_id for subscriber in subscribers]
+        self._member_ids = [subscriber.member_id for subscriber in subscribers]
         self._subscribed_topics = [dict.fromkeys(subscriber.topics) for subscriber in subscribers]
-        self._subscribers: dict[TopicId, list[int]] = {}
+        self._subscribers_by_topic: dict[TopicId, list[int]] = {}
         for member, subscriber in enumerate(subscribers):
             for topic_id in subscriber.topics:
-                self._subscribers.setdefault(topic_id, []).append(member)
+                self._subscribers_by_topic.setdefault(topic_id, []).append(member)
         self._partition_counts = partition_counts
         self._partitions_by_member: list[dict[TopicId, list[int]]] = [{} for _ in subscribers]
         """The partition numbers of each member by topic, with the most recently assigned last."""
@@ -66,7 +66,7 @@ class _AssignmentBuilder:
 
     def keep_previous(self, previous: Mapping[MemberId, Sequence[TopicPartition]]) -> None:
         """Let each member keep its previous partitions that exist and are still subscribed."""
-        for member, member_id in enumerate(self._members):
+        for member, member_id in enumerate(self._member_ids):
             for partition in sorted(previous.get(member_id, ())):
                 topic_id, number = partition
                 if (
@@ -82,9 +82,12 @@ class _AssignmentBuilder:
 
         Topics with the fewest subscribers are handled first.
         """
-        for topic_id in sorted(self._subscribers, key=lambda t: (len(self._subscribers[t]), t)):
+        for topic_id in sorted(
+            self._subscribers_by_topic, key=lambda t: (len(self._subscribers_by_topic[t]), t)
+        ):
             least = [
-                (self._load_by_member[member], member) for member in self._subscribers[topic_id]
+                (self._load_by_member[member], member)
+                for member in self._subscribers_by_topic[topic_id]
             ]
             heapq.heapify(least)
             for number in range(self._partition_counts[topic_id]):
@@ -115,7 +118,7 @@ class _AssignmentBuilder:
                 for topic_id in sorted(self._partitions_by_member[member])
                 for number in sorted(self._partitions_by_member[member][topic_id])
             )
-            for member, member_id in enumerate(self._members)
+            for member, member_id in enumerate(self._member_ids)
         }
 
     def _assign_partition(self, member: int, topic_id: TopicId, number: int) -> None:
@@ -140,13 +143,13 @@ class _AssignmentBuilder:
                 if topic_id in seen or not numbers:
                     continue
                 seen[topic_id] = None
-                for other in self._subscribers[topic_id]:
+                for other in self._subscribers_by_topic[topic_id]:
                     if other in reached:
                         continue
                     reached[other] = None
                     came_by[other] = (member, topic_id)
                     if self._load_by_member[other] <= goal:
-                        self._move_along_chain(start, other, came_by)
+                        self._pass_partitions_along_path(start, other, came_by)
                         return True
                     queue.append(other)
         for member in reached:
@@ -154,7 +157,7 @@ class _AssignmentBuilder:
                 settled[member] = None
         return False
 
-    def _move_along_chain(
+    def _pass_partitions_along_path(
         self, start: int, end: int, came_by: dict[int, tuple[int, TopicId]]
     ) -> None:
         self._load_by_member[start] -= 1

@@ -41,11 +41,11 @@ def assign_homogeneous(
         mine = quota + (place < larger)
         surplus = len(held[member_id]) - mine
         if surplus > 0:
-            taken.difference_update(_release_surplus(held[member_id], surplus))
+            taken.difference_update(_release_surplus_partitions(held[member_id], surplus))
         elif surplus < 0:
             room.append((surplus, member_id))
     changed = dict.fromkeys(member_id for _, member_id in room)
-    _deal_unassigned(held, room, counts, taken)
+    _distribute_unassigned_partitions(held, room, counts, taken)
     result: Assignment = {}
     for member_id in members:
         mine_now = held[member_id]
@@ -76,7 +76,7 @@ def _valid_previous_partitions(
     return held, taken
 
 
-def _release_surplus(mine: list[TopicPartition], surplus: int) -> list[TopicPartition]:
+def _release_surplus_partitions(mine: list[TopicPartition], surplus: int) -> list[TopicPartition]:
     """Remove `surplus` partitions from a member's list `mine`, and return them.
 
     Each is taken from the topic of which the member has the most partitions left.
@@ -95,7 +95,7 @@ def _release_surplus(mine: list[TopicPartition], surplus: int) -> list[TopicPart
     return given_up
 
 
-def _deal_unassigned(
+def _distribute_unassigned_partitions(
     held: dict[MemberId, list[TopicPartition]],
     room: list[tuple[int, MemberId]],
     counts: Mapping[TopicId, int],

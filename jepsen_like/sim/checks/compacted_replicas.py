@@ -21,7 +21,7 @@ from streamlog.model.kafka_records import records_of
 from streamlog.node.parts import NodeParts
 from streamlog.partitions.partition import LocalPartition
 from streamlog.storage.group.group_log import GroupLog
-from streamlog.storage.segments.orders import order_in_frame
+from streamlog.storage.segments.orders import cleaning_order_in_frame
 from streamlog.storage.segments.segment_logs import staging_directory
 
 TOPIC: Final = "table"
@@ -112,7 +112,7 @@ class CompactedReplicas:
             evidence.log.append(record)
             evidence.committed_s[record.offset] = now_s
             evidence.sent_s[record.offset] = self.sent_s[record.headers[0][1] or b""]
-        if (order := order_in_frame(header, frame, 0)) is None:
+        if (order := cleaning_order_in_frame(header, frame, 0)) is None:
             return
         self._ordered_ends.add((creation.partition, order.compact_below))
         for key in self.keys_to_erase:
@@ -148,7 +148,7 @@ class CompactedReplicas:
             for group_id, group in sender.life.node.groups.items()
             if group.creation.topic_id == self.topic_id
             and (log := cast("GroupLog", group.log)).orders
-            and log.records.history.outgoing_copies
+            and log.records.history.outgoing_install_count
             for receiver in self._cluster.running()
             if receiver.life is not None and (other := receiver.life.node.groups.get(group_id))
             if _exists(
@@ -170,7 +170,7 @@ class CompactedReplicas:
             self._counts["key map full"] += is_partial and manifest.compacted_below > 0
             self._counts["history of several files"] += len(manifest.files) > 1
             self._counts["replica behind required"] += not records.has_required_compaction
-            self._counts["tombstones expired"] += records.last_order.tombstones_below > 0
+            self._counts["tombstones expired"] += records.last_cleaning_order.tombstones_below > 0
         starts = (each.start for each in replicas if not each.log.needs_install)
         now_s, start = self._scheduler.now, max(starts, default=0)
         if start > (before := self._starts[number]):

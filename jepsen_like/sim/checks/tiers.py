@@ -24,7 +24,7 @@ from streamlog.node.parts import NodeParts
 from streamlog.partitions.tiering import change, garbage, replica
 from streamlog.storage.group.group_log import GroupLog
 from streamlog.storage.sealed_file import DamagedFile
-from streamlog.storage.segments.orders import CleaningOrder, committed_order
+from streamlog.storage.segments.orders import CleaningOrder, newest_committed_order
 from streamlog.storage.tier import blocks, cache, folder
 from streamlog.storage.tier.formats import TierCatalog, catalog_name, decode_blocks
 
@@ -87,10 +87,8 @@ class Tiers:
                 status.failure not in harmless or status.due_bytes or status.pending_erasures
             ):
                 return f"a replica of {path} has {status}"
-            if records.released_below < records.last_order.tier_end:
-                return (
-                    f"a replica of {path} keeps the records from offset {records.released_below} on"
-                )
+            if records.local_files_dropped_below < records.last_cleaning_order.tier_end:
+                return f"a replica of {path} keeps the records from offset {records.local_files_dropped_below} on"
         self._check()
         needed = {name for path in self._newest for name in self._listed(path, expired=False)}
         left = (name for name in self._store.contents if "/partitions/" not in name)
@@ -113,7 +111,10 @@ class Tiers:
         """Learn the newest committed tiers, before a crash can make every node forget the commit."""
         for path, _, group in self._replicas():
             log = cast("GroupLog", group.log)
-            order, known = committed_order(log.orders, group.commit_end), self._newest.get(path)
+            order, known = (
+                newest_committed_order(log.orders, group.commit_end),
+                self._newest.get(path),
+            )
             if order.tier and (known is None or order.position > known.position):
                 self._newest[path] = order
                 self.counts["objects expired"] += 0 < order.start < order.tier.end

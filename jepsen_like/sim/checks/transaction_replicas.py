@@ -74,7 +74,7 @@ class TransactionReplicas:
             counts["uncommitted abort marker"] += (
                 table.aborted_end >= partition.group.commit_end > 0
             )
-            if log.orders and (order := log.records.last_order).rewrite_below:
+            if log.orders and (order := log.records.last_cleaning_order).rewrite_below:
                 counts["aborted records cleaned"] += topic != TOPIC and log.start.end > 0
                 is_held = oldest is not None and oldest.position < order.rewrite_below
                 counts["cleaner held up"] += is_held
@@ -106,8 +106,12 @@ class TransactionReplicas:
             ):
                 return f"{where} has {backlog}"
             # A follower's segments end elsewhere, so it may keep one that is partly in the store.
-            moved = -1 if partition.is_leader else partition.log.records.released_below or -1
-            count = sum(partition.creation.offset_at(end) > moved for end in table.aborted_ends())
+            moved = (
+                -1 if partition.is_leader else partition.log.records.local_files_dropped_below or -1
+            )
+            count = sum(
+                partition.creation.offset_at(end) > moved for end in table.abort_marker_positions()
+            )
             if count >= in_partitions.ABORTED_TO_CLEAN:
                 return f"{where} keeps {table.aborted_count} aborted transactions"
         return None

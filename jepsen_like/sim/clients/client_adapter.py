@@ -9,7 +9,7 @@ from jepsen_like.access.policy import Credential
 from jepsen_like.sim.clients.group_tap import GroupTap
 from jepsen_like.sim.ports.clock import SimClock
 from jepsen_like.sim.ports.network import SimChannel, SimNetwork
-from streamlog.client.connections.real_environment import environment_of
+from streamlog.client.connections.real_environment import build_environment
 from streamlog.client.transport import Environment, TransportStream
 from streamlog.protocols.native.records.connector import RemoteChannel
 
@@ -61,4 +61,4 @@ def client_environment(
 
 def logged_in(environment: Environment, credential: Credential) -> Environment:
     """Return the environment with the client library's login added to its connector."""
-    return environment_of("", credential.security, environment)
+    return build_environment("", credential.security, environment)

@@ -9,7 +9,7 @@ from typing import Final, TypeVar
 
 from google.protobuf.message import Message
 
-from streamlog.client.errors import ClientError, ConnectionLost, from_transport
+from streamlog.client.errors import ClientError, ConnectionLost, error_from_transport
 from streamlog.client.transport import Environment, TransportChannel, TransportError
 from streamlog.v1 import group_service_pb2 as pb
 
@@ -71,7 +71,7 @@ class CoordinatorCalls:
                 try:
                     data = await channel.unary(SERVICE + method, _encoded(request), CALL_MS)
                 except TransportError as failure:
-                    told = from_transport(failure, "the coordinator")
+                    told = error_from_transport(failure, "the coordinator")
                     late = clock.monotonic_ms() > deadline_ms
                     if (told.indefinite and not again) or not told.retriable or late:
                         raise told from None
@@ -90,7 +90,7 @@ class CoordinatorCalls:
         try:
             data = await self._channel(address).unary(SERVICE + method, _encoded(request), CALL_MS)
         except TransportError as failure:
-            raise from_transport(failure, address) from None
+            raise error_from_transport(failure, address) from None
         return answer.FromString(data)
 
     def _channel(self, address: str) -> TransportChannel:

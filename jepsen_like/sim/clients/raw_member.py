@@ -21,7 +21,7 @@ from jepsen_like.access.load import is_defect
 from jepsen_like.sim.clients.coordinator_calls import CoordinatorCalls
 from jepsen_like.sim.clients.group_member import PATTERN, TOPIC, Temper
 from jepsen_like.sim.clients.group_tap import MEMBERSHIP, GroupTap
-from streamlog.client.errors import ClientError, from_transport
+from streamlog.client.errors import ClientError, error_from_transport
 from streamlog.client.transport import TransportError, TransportStream
 from streamlog.model.errors import Reason
 from streamlog.v1 import group_service_pb2 as pb
@@ -100,7 +100,7 @@ class RawMember:
             except ClientError as error:
                 self._look_at(error)
             except TransportError as failure:
-                self._look_at(from_transport(failure, "the coordinator"))
+                self._look_at(error_from_transport(failure, "the coordinator"))
             await self._calls.pause()
 
     def _look_at(self, error: ClientError) -> None:
@@ -166,7 +166,7 @@ class RawMember:
                 elif response.HasField("commit") and response.commit.HasField("error"):
                     self._commit_again()
         except TransportError as failure:
-            self._ended = from_transport(failure, "the coordinator")
+            self._ended = error_from_transport(failure, "the coordinator")
 
     def _commit_again(self) -> None:
         """Mark all positions as uncommitted, because the last commits may have failed."""

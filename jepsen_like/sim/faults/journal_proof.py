@@ -16,9 +16,9 @@ from streamlog.storage.journal.frame import (
     FrameKind,
     checksum_salt,
     decode_file_header,
+    decode_flush_mark,
     decode_frame,
-    decode_mark,
-    may_be_mark,
+    looks_like_mark_frame,
     round_up_to_blocks,
 )
 
@@ -53,8 +53,12 @@ def proven_flushes(disk: SimDisk) -> list[FlushPlace]:
         at = BLOCK_BYTES
         while at + MARK_FRAME_BYTES <= len(platter):
             data = platter.read(at, MARK_FRAME_BYTES)
-            frame = decode_frame(file_salt, data, 0, len(data)) if may_be_mark(data) else None
-            mark = decode_mark(frame[1]) if frame and frame[0].kind is FrameKind.MARK else None
+            frame = (
+                decode_frame(file_salt, data, 0, len(data)) if looks_like_mark_frame(data) else None
+            )
+            mark = (
+                decode_flush_mark(frame[1]) if frame and frame[0].kind is FrameKind.MARK else None
+            )
             if frame is None or mark is None:
                 at += BLOCK_BYTES
                 continue

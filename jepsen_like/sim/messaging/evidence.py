@@ -130,7 +130,9 @@ def stamping(evidence: Copies) -> Iterator[None]:
             if not receipt.startswith(ids.setdefault((host, record.value), receipt[:-LEASE_BYTES])):
                 evidence.stored_twice.append((host.queue.name, int(record.value)))
             earlier, sent = copies.setdefault((host, record.value), {}), evidence.now()
-            evidence.unbroken[sent] = [at for at, by in earlier.items() if by in host.attachments]
+            evidence.unbroken[sent] = [
+                at for at, by in earlier.items() if by in host.attached_links
+            ]
             earlier[sent] = to
             evidence.first_sent.setdefault((host.queue.name, int(record.value)), sent)
             record.value = (b"%d %d" % (int(record.value), sent)).ljust(len(record.value))

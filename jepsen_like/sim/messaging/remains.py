@@ -75,10 +75,10 @@ def _on_node(node: NodeParts, topology: Topology) -> Iterator[str]:
         "no lease on the catalog": not core.mirror.is_current,
         "a different catalog": core.mirror.topology.entries != topology.entries,
         "sessions": len(node.messaging.sessions),
-        "consumers": core.consumer_shares.used,
+        "consumers": core.consumer_limit.used,
         "unstored bytes": core.destinations.unstored_bytes.used,
         "links": list(core.destinations._links),
-        "outlets": list(core.destinations._other_writers),
+        "outlets": list(core.destinations._non_queue_writers),
         "bytes of transient queues": not has_messages and core.hosts.memory.used,
     }.items():
         if found:
@@ -87,8 +87,8 @@ def _on_node(node: NodeParts, topology: Topology) -> Iterator[str]:
 
 def _at_host(host: QueueHost, nodes: Sequence[NodeParts]) -> Iterator[str]:
     name = f"the host of {host.queue.name}"
-    if host.attachments or host.consumers.all:
-        yield f"{name} has {len(host.attachments)} links and {len(host.consumers.all)} consumers"
+    if host.attached_links or host.consumers.all:
+        yield f"{name} has {len(host.attached_links)} links and {len(host.consumers.all)} consumers"
     if host.queue.auto_delete and host.lifetime.was_consumed:
         yield f"{name} has outlived its last consumer"
     if host.backlog is None or host.backlog.to_forward:

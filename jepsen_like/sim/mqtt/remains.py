@@ -64,7 +64,8 @@ def _at_hub(state: HubState, members: list[int]) -> Iterator[str]:
         ],
         "sessions": state.session_shares.used or len(state.by_vhost),
         "subscriptions": state.subscriptions.shares.used or len(state.subscriptions.by_route),
-        "guests or watches": len(state.guests) or len(state.subscriptions.watches.by_route),
+        "guests or watches": len(state.guests)
+        or len(state.subscriptions.retained_watches.by_route),
         "bytes of mailboxes": state.mailboxes.memory.used,
         "bytes of mailboxes on disk": state.mailboxes.disk_bytes or len(state.mailboxes.chunks),
         "bytes of retained messages": state.retained.memory.used,

@@ -26,7 +26,7 @@ from replication.ports import (
     Service,
     StatusCode,
 )
-from replication.streams import receive_each_in_task
+from replication.streams import receive_each_by_awaiting
 
 MESSAGE_OVERHEAD_BYTES: Final = 5
 """The size of gRPC's message prefix. It also limits how many empty messages fit into a window."""
@@ -299,7 +299,7 @@ class SimCall:
         return is_sent
 
     async def receive_each(self, take: Callable[[bytes], T | None]) -> T | None:
-        return await receive_each_in_task(self, take)
+        return await receive_each_by_awaiting(self, take)
 
     def _at_server(self, item: object) -> None:
         if isinstance(item, bytes):

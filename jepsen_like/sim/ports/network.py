@@ -27,7 +27,7 @@ from replication.ports import (
     StreamHandler,
     UnaryHandler,
 )
-from replication.streams import receive_each_in_task
+from replication.streams import receive_each_by_awaiting
 
 FIRST_EPHEMERAL_PORT: Final = 32_768
 CONNECT_RETRY_MS: Final = (200.0, 300.0)
@@ -340,7 +340,7 @@ class _ClientCall:
         return self._call is not None and self._call.client_send_nowait(message)
 
     async def receive_each(self, take: Callable[[bytes], T | None]) -> T | None:
-        return await receive_each_in_task(self, take)
+        return await receive_each_by_awaiting(self, take)
 
     async def done_sending(self) -> None:
         call = await self._started()

@@ -52,8 +52,8 @@ class RealDisk:
         self._syscalls = platform_syscalls() if calls is None else calls
         self._threads: DiskThreads | None = None
         self._lock: DirectoryLock | None = None
-        self._reclaimer = SpaceReclaimer()
-        self.descriptor_waits = 0
+        self._space_reclaimer = SpaceReclaimer()
+        self.descriptor_wait_count = 0
         """How many times an operation has found no free descriptor."""
 
     async def open(
@@ -65,7 +65,7 @@ class RealDisk:
         target = self._resolve_path(path)
 
         async def attempt() -> int:
-            opening = self._submit_job(lambda: os.open(target, flags, 0o640))
+            opening = self._submit_housekeeping_job(lambda: os.open(target, flags, 0o640))
             try:
                 return await asyncio.shield(opening)
             except asyncio.CancelledError:
@@ -97,13 +97,13 @@ class RealDisk:
 
     async def remove(self, path: str) -> None:
         target = self._resolve_path(path)
-        await self._run_on_thread(lambda: self._reclaimer.remove(target))
+        await self._run_on_thread(lambda: self._space_reclaimer.remove(target))
 
     async def remove_tree(self, path: str) -> None:
         target = self._resolve_path(path)
 
         def work() -> None:
-            self._reclaimer.remove_large_files(target)
+            self._space_reclaimer.remove_large_files(target)
             try:
                 shutil.rmtree(target)
             except FileNotFoundError:
@@ -156,7 +156,7 @@ class RealDisk:
             def join() -> None:
                 for group in threads.all_pools():
                     group.join(JOIN_TIMEOUT_SECONDS)
-                self._reclaimer.close(JOIN_TIMEOUT_SECONDS)
+                self._space_reclaimer.close(JOIN_TIMEOUT_SECONDS)
 
             await asyncio.to_thread(join)
         lock = self._lock
@@ -178,13 +178,13 @@ class RealDisk:
             self._threads = DiskThreads.start(asyncio.get_running_loop())
         return self._threads
 
-    def _submit_job(self, work: Callable[[], Result]) -> asyncio.Future[Result]:
+    def _submit_housekeeping_job(self, work: Callable[[], Result]) -> asyncio.Future[Result]:
         future: asyncio.Future[Result] = asyncio.get_running_loop().create_future()
         self._ensure_threads().housekeeping.submit(DiskJob(work, future, _do_nothing))
         return future
 
     async def _run_on_thread(self, work: Callable[[], Result]) -> Result:
-        return await self._retry_until_descriptor_free(lambda: self._submit_job(work))
+        return await self._retry_until_descriptor_free(lambda: self._submit_housekeeping_job(work))
 
     async def _retry_until_descriptor_free(
         self, attempt: Callable[[], Awaitable[Result]]
@@ -199,7 +199,7 @@ class RealDisk:
             except OSError as error:
                 if error.errno not in OUT_OF_DESCRIPTORS_ERRNOS:
                     raise
-            self.descriptor_waits += 1
+            self.descriptor_wait_count += 1
             await asyncio.sleep(DESCRIPTOR_PAUSE_SECONDS)
 
 

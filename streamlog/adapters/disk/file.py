@@ -23,14 +23,14 @@ UNBOUNDED: Final = 1 << 63
 class _Operation:
     """An unfinished read or write of a byte range, with the later operations that must wait for it."""
 
-    __slots__ = ("blocker_count", "dependents", "end", "job", "mutates", "start", "threads")
+    __slots__ = ("blocker_count", "end", "job", "mutates", "start", "threads", "waiting_operations")
 
     def __init__(self, start: int, end: int, *, mutates: bool, threads: IoThreadPool) -> None:
         self.start = start
         self.end = end
         self.mutates = mutates
         self.threads = threads
-        self.dependents: list[_Operation] = []
+        self.waiting_operations: list[_Operation] = []
         self.blocker_count = 0
         self.job: DiskJob | None = None
 
@@ -67,7 +67,7 @@ class RealFile:
         self._descriptor = descriptor
         self._syscalls = calls
         self._threads = threads
-        self._durable_threads = threads.journal if journal else threads.writes
+        self._durable_write_pool = threads.journal if journal else threads.writes
         self._pending_operations: list[_Operation] = []
         self._close_future: asyncio.Future[None] | None = None
         self._flush_error: OSError | None = None
@@ -108,7 +108,7 @@ class RealFile:
                 raise
 
         await self._run_mutation(
-            offset, offset + _total_bytes(buffers), self._durable_threads, work
+            offset, offset + _total_bytes(buffers), self._durable_write_pool, work
         )
 
     async def sync(self) -> None:
@@ -162,7 +162,7 @@ class RealFile:
         def finished() -> None:
             self._pending_operations.remove(operation)
             operation.job = None  # Break the cycle that would keep the buffers alive.
-            for follower in operation.dependents:
+            for follower in operation.waiting_operations:
                 follower.blocker_count -= 1
                 if follower.blocker_count == 0 and follower.job is not None:
                     follower.threads.submit(follower.job)
@@ -170,7 +170,7 @@ class RealFile:
         operation.job = DiskJob(work, future, finished, is_skippable=not operation.mutates)
         for earlier in self._pending_operations:
             if operation.conflicts_with(earlier):
-                earlier.dependents.append(operation)
+                earlier.waiting_operations.append(operation)
                 operation.blocker_count += 1
         self._pending_operations.append(operation)
         if operation.blocker_count == 0:

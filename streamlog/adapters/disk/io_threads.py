@@ -54,9 +54,9 @@ class DiskJob:
 class CompletionQueue:
     """Passes finished disk jobs from the I/O threads to the event loop.
 
-    Invariant: if `_finished_jobs` is not empty, `_drain` is running or scheduled. A thread appends its
-    job before it reads `_is_drain_scheduled`, and `_drain` clears that flag before it takes jobs. So
-    each job is either taken by a running `_drain`, or schedules the next one.
+    Invariant: if `_finished_jobs` is not empty, `_deliver_results` is running or scheduled. A thread appends its
+    job before it reads `_is_drain_scheduled`, and `_deliver_results` clears that flag before it takes jobs. So
+    each job is either taken by a running `_deliver_results`, or schedules the next one.
     """
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
@@ -70,12 +70,12 @@ class CompletionQueue:
         if not self._is_drain_scheduled:
             self._is_drain_scheduled = True
             try:
-                self._loop.call_soon_threadsafe(self._drain)
+                self._loop.call_soon_threadsafe(self._deliver_results)
             except RuntimeError:
                 # The loop was closed during the work, so nobody waits for the result.
                 self._finished_jobs.clear()
 
-    def _drain(self) -> None:
+    def _deliver_results(self) -> None:
         self._is_drain_scheduled = False
         while self._finished_jobs:
             job = self._finished_jobs.popleft()

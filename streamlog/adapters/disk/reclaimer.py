@@ -40,7 +40,7 @@ class SpaceReclaimer:
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
-        self._waiting_files: deque[tuple[int, int]] = deque()
+        self._files_to_truncate: deque[tuple[int, int]] = deque()
         """The descriptor and the size of each deleted file. The thread works on the first."""
         self._thread: threading.Thread | None = None
         self._closing = threading.Event()
@@ -85,21 +85,21 @@ class SpaceReclaimer:
             return False
         room_bytes = min(WAITING_BYTES_MAX, disk.f_bavail * disk.f_frsize // FREE_SPACE_FACTOR)
         with self._lock:
-            waiting_bytes = sum(size for _, size in self._waiting_files) + status.st_size
-            if len(self._waiting_files) >= WAITING_FILES_MAX or waiting_bytes > room_bytes:
+            waiting_bytes = sum(size for _, size in self._files_to_truncate) + status.st_size
+            if len(self._files_to_truncate) >= WAITING_FILES_MAX or waiting_bytes > room_bytes:
                 return False
-            self._waiting_files.append((descriptor, status.st_size))
-            if len(self._waiting_files) == 1:
+            self._files_to_truncate.append((descriptor, status.st_size))
+            if len(self._files_to_truncate) == 1:
                 self._thread = threading.Thread(
-                    target=self._free_waiting_files, name="reclaimer", daemon=True
+                    target=self._truncate_queued_files, name="reclaimer", daemon=True
                 )
                 self._thread.start()
         return True
 
-    def _free_waiting_files(self) -> None:
+    def _truncate_queued_files(self) -> None:
         """Truncate the queued deleted files step by step, oldest first, until the queue is empty."""
         while True:
-            descriptor, size = self._waiting_files[0]
+            descriptor, size = self._files_to_truncate[0]
             # The name is gone, so an error here loses nothing. Closing frees whatever is left.
             with contextlib.suppress(OSError):
                 while (size := size - TRUNCATE_STEP_BYTES) > 0 and not self._closing.wait(
@@ -109,8 +109,8 @@ class SpaceReclaimer:
             with contextlib.suppress(OSError):
                 os.close(descriptor)
             with self._lock:
-                self._waiting_files.popleft()
-                if not self._waiting_files:
+                self._files_to_truncate.popleft()
+                if not self._files_to_truncate:
                     return
 
 

@@ -22,7 +22,7 @@ from functools import lru_cache
 from typing import Final, TypeVar
 from urllib.parse import unquote
 
-from streamlog.model.hosts import is_unspecified
+from streamlog.model.hosts import is_wildcard_address
 
 DESCRIPTORS_DIRECTORY: Final = "/proc/self/fd"
 TIME_SLICE_S: Final = 0.002
@@ -112,7 +112,7 @@ class AcceptedSocketFinder:
     def __init__(self, hosts: Collection[str], port: int) -> None:
         """Watch the listener that is bound to `port` on the IP addresses in `hosts`."""
         self._hosts = (
-            None if any(map(is_unspecified, hosts)) else set(map(_normalize_ip_address, hosts))
+            None if any(map(is_wildcard_address, hosts)) else set(map(_normalize_ip_address, hosts))
         )
         self._port = port
         self._sockets_by_identity: dict[str, AcceptedSocket | None] = {}

@@ -76,7 +76,7 @@ _LOG = logging.getLogger(__name__)
 
 
 @dataclass(slots=True)
-class ConnectionCaller:
+class ConnectionLoginState:
     """What is known about the client of one connection: its login and its recent calls."""
 
     is_authenticated: bool = False
@@ -107,49 +107,47 @@ class GrpcConnectionLimiter:
         """
         self._listener_name = listener
         self._requires_login = logins
-        self._anonymous_max = connections_max // 2
-        self._per_address_max = per_address
+        self._anonymous_connections_max = connections_max // 2
+        self._connections_per_address_max = per_address
         self._user_connections_limit = limit_for_hard_maximum(connections_max)
-        self._user_calls = SharedLimit(CALLS_MAX)
+        self._user_call_limit = SharedLimit(CALLS_MAX)
         self._grace_period_s = spared_ms / 1_000
-        self._callers: dict[PeerAddress, ConnectionCaller] = {}
-        self._anonymous_calls = 0
-        self._anonymous_activity = asyncio.Event()
+        self._login_states_by_peer: dict[PeerAddress, ConnectionLoginState] = {}
+        self._open_anonymous_call_count = 0
+        self._anonymous_call_started = asyncio.Event()
         self._log_limit = LogRateLimiter(time.monotonic)
 
-    def note_call(self, peer: str) -> ConnectionCaller:
+    def record_call_start(self, peer: str) -> ConnectionLoginState:
         """Record that a call begins, and return the state of its connection.
 
         `peer` is gRPC's name for the client's address.
         """
-        if (caller := self._callers.get(key := parse_grpc_peer(peer))) is None:
-            caller = self._callers[key] = ConnectionCaller()
+        if (caller := self._login_states_by_peer.get(key := parse_grpc_peer(peer))) is None:
+            caller = self._login_states_by_peer[key] = ConnectionLoginState()
         caller.last_call_at_s = time.monotonic()
         return caller
 
     @contextmanager
-    def count_anonymous_call(self, caller: ConnectionCaller) -> Iterator[None]:
+    def count_anonymous_call(self, caller: ConnectionLoginState) -> Iterator[None]:
         """Count the call as one without a login while the block runs, for the limit on their memory."""
         caller.anonymous_calls += 1
-        self._anonymous_calls += 1
-        self._anonymous_activity.set()
+        self._open_anonymous_call_count += 1
+        self._anonymous_call_started.set()
         try:
             yield
             caller.last_success_at_s = time.monotonic()
         finally:
             caller.anonymous_calls -= 1
-            self._anonymous_calls -= 1
+            self._open_anonymous_call_count -= 1
 
     def count_user_call(self, user: str) -> AbstractContextManager[None]:
         """Return a context manager that counts a call against the user's share of concurrent calls.
 
         Raises CallFailed if that share is used up.
         """
-        calls = self._user_calls
+        calls = self._user_call_limit
         if not calls.may_take(user):
-            why = (
-                f"{calls.used:,} calls are under way at this listener{calls.explain_refusal(user)}"
-            )
+            why = f"{calls.used:,} calls are under way at this listener{calls.describe_user_share(user)}"
             raise to_call_failed(StreamlogError(Reason.OVERLOADED, why, retry_after_ms=1_000))
         return calls.holding(user)
 
@@ -159,7 +157,7 @@ class GrpcConnectionLimiter:
         Return immediately if no limit applies.
         """
         least_s, longest_s = SWEEP_PAUSE_RANGE_S
-        while self._requires_login or self._per_address_max:
+        while self._requires_login or self._connections_per_address_max:
             began_s = time.monotonic()
             used_s = time.thread_time()
             try:
@@ -181,31 +179,36 @@ class GrpcConnectionLimiter:
         While there are such calls, the wait ends at the monotonic time `affordable_s`, or sooner if the
         process's memory has grown by SWEEP_AT_GROWTH_BYTES.
         """
-        allowed_bytes = self._memory_bytes() + SWEEP_AT_GROWTH_BYTES
+        allowed_bytes = self._estimate_process_memory_bytes() + SWEEP_AT_GROWTH_BYTES
         while True:
-            if not self._anonymous_calls:
-                await self._anonymous_activity.wait()
-            self._anonymous_activity.clear()
+            if not self._open_anonymous_call_count:
+                await self._anonymous_call_started.wait()
+            self._anonymous_call_started.clear()
             await asyncio.sleep(ACTIVE_SWEEP_PAUSE_S_MIN)
-            if time.monotonic() >= affordable_s or self._memory_bytes() > allowed_bytes:
+            if (
+                time.monotonic() >= affordable_s
+                or self._estimate_process_memory_bytes() > allowed_bytes
+            ):
                 return
 
-    def _memory_bytes(self) -> int:
+    def _estimate_process_memory_bytes(self) -> int:
         resident_pages = int(Path("/proc/self/statm").read_bytes().split()[1])
-        return resident_pages * mmap.PAGESIZE + self._anonymous_calls * BYTES_PER_OPEN_CALL
+        return (
+            resident_pages * mmap.PAGESIZE + self._open_anonymous_call_count * BYTES_PER_OPEN_CALL
+        )
 
     async def _close_excess_connections(
         self, sockets: list[AcceptedSocket], began_s: float
     ) -> None:
         peers = {each.peer for each in sockets}
         # Keep callers that arrived during the search, which may have missed their sockets.
-        self._callers = {
+        self._login_states_by_peer = {
             peer: caller
-            for peer, caller in self._callers.items()
+            for peer, caller in self._login_states_by_peer.items()
             if peer in peers or caller.last_call_at_s >= began_s
         }
-        silent = ConnectionCaller(is_authenticated=not self._requires_login)
-        left = {each: self._callers.get(each.peer, silent) for each in sockets}
+        silent = ConnectionLoginState(is_authenticated=not self._requires_login)
+        left = {each: self._login_states_by_peer.get(each.peer, silent) for each in sockets}
 
         async def close(over: Iterable[AcceptedSocket], reason: str) -> None:
             async for each in iterate_in_time_slices(list(over)):
@@ -217,7 +220,7 @@ class GrpcConnectionLimiter:
                         extra={"listener": self._listener_name, "peer": host, "reason": reason},
                     )
 
-        too_large = _heaviest_sockets_over_limit(
+        too_large = _choose_sockets_to_close(
             await _estimate_anonymous_bytes(left), ANONYMOUS_BYTES_MAX
         )
         await close(too_large, "too many bytes or calls before a login")
@@ -229,19 +232,20 @@ class GrpcConnectionLimiter:
         }
         anonymous = {each: 1 for each, caller in left.items() if not caller.is_authenticated}
         await close(
-            _heaviest_sockets_over_limit(anonymous, self._anonymous_max), "too many without a login"
+            _choose_sockets_to_close(anonymous, self._anonymous_connections_max),
+            "too many without a login",
         )
         over_share = _sockets_over_user_share(left, self._user_connections_limit)
         await close(over_share, "its user has used up its share of open.connections")
-        if self._per_address_max:
+        if self._connections_per_address_max:
             await close(
-                _sockets_over_address_limit(left, self._per_address_max),
+                _sockets_over_address_limit(left, self._connections_per_address_max),
                 "over open.connections.per.address",
             )
 
 
 async def _estimate_anonymous_bytes(
-    callers: Mapping[AcceptedSocket, ConnectionCaller],
+    callers: Mapping[AcceptedSocket, ConnectionLoginState],
 ) -> dict[AcceptedSocket, int]:
     """Estimate the memory that each connection without a login uses.
 
@@ -260,7 +264,7 @@ async def _estimate_anonymous_bytes(
 
 
 def _idle_anonymous_sockets(
-    callers: Mapping[AcceptedSocket, ConnectionCaller], since_s: float
+    callers: Mapping[AcceptedSocket, ConnectionLoginState], since_s: float
 ) -> Iterator[AcceptedSocket]:
     for each, caller in callers.items():
         if (
@@ -271,7 +275,7 @@ def _idle_anonymous_sockets(
 
 
 def _sockets_over_address_limit(
-    callers: Mapping[AcceptedSocket, ConnectionCaller], per_address: int
+    callers: Mapping[AcceptedSocket, ConnectionLoginState], per_address: int
 ) -> Iterator[AcceptedSocket]:
     """Yield the connections to close because their IP address has more than `per_address`.
 
@@ -285,7 +289,7 @@ def _sockets_over_address_limit(
 
 
 def _sockets_over_user_share(
-    callers: Mapping[AcceptedSocket, ConnectionCaller], limit: int
+    callers: Mapping[AcceptedSocket, ConnectionLoginState], limit: int
 ) -> Iterator[AcceptedSocket]:
     """Yield the newest connections of each user who has more than its share of `limit` connections."""
     if len(callers) <= limit:
@@ -300,7 +304,7 @@ def _sockets_over_user_share(
             yield each
 
 
-def _heaviest_sockets_over_limit(
+def _choose_sockets_to_close(
     weights: Mapping[AcceptedSocket, int], limit: int
 ) -> Iterator[AcceptedSocket]:
     """Yield connections to close until the total weight of the remaining ones is within `limit`.

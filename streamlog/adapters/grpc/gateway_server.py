@@ -89,7 +89,7 @@ async def serving_grpc_gateway(
         stack.push_async_callback(server.stop, STOP_GRACE_S)
         if certificate is not None:
             for work, name in (
-                (certificate.keep_current(), "reload of the certificate"),
+                (certificate.reload_forever(), "reload of the certificate"),
                 (limits.enforce(AcceptedSocketFinder(hosts, port)), "watch of connections"),
             ):
                 stack.push_async_callback(cancel_and_wait, start_background(work, name))
@@ -118,7 +118,7 @@ class _AuthenticatingHandler(grpc.GenericRpcHandler):
     async def _authenticate_and_run(
         self, method: Any, requests: object, context: _Context
     ) -> object:
-        caller = self._limits.note_call(context.peer())
+        caller = self._limits.record_call_start(context.peer())
         if caller.is_authenticated:
             user = await self._authenticate(context)
         else:

@@ -69,28 +69,28 @@ class SilentConnectionDetector:
     """
 
     def __init__(self) -> None:
-        self._accepted_by_period: deque[dict[str, int]] = deque([{}, {}], maxlen=2)
+        self._handshakes_by_period: deque[dict[str, int]] = deque([{}, {}], maxlen=2)
         # Keep an extra period on each side, as a call can arrive before its connection's log line.
         self._callers_by_period: deque[set[str]] = deque(maxlen=4)
 
     def on_handshake_done(self, peer: str, port: int) -> None:
         """Record that a connection has finished its handshake, so a call should follow."""
-        self._accepted_by_period[-1][peer] = port
+        self._handshakes_by_period[-1][peer] = port
 
     def on_call(self, peer: str) -> None:
-        """Record that a peer has made a call. This does nothing until `start_next_period` has run."""
+        """Record that a peer has made a call. This does nothing until `collect_silent_connections` has run."""
         if self._callers_by_period:
             self._callers_by_period[-1].add(peer)
 
-    def start_next_period(self) -> list[tuple[str, int]]:
+    def collect_silent_connections(self) -> list[tuple[str, int]]:
         """Start a new observation period, and return the connections that made no call for a whole one.
 
         Each is given as the client's host and the listener's port. CLI commands probe a port before they
         connect, so a silent connection is ignored if the next one from the same host makes a call.
         """
         self._callers_by_period.append(set())
-        due, newer = (each.copy() for each in self._accepted_by_period)
-        self._accepted_by_period.append({})
+        due, newer = (each.copy() for each in self._handshakes_by_period)
+        self._handshakes_by_period.append({})
         silent = []
         next_calls = dict[str, bool]()
         for peer, port in reversed((due | newer).items()):
@@ -112,22 +112,22 @@ class NewConnectionNotifier:
     def __init__(self) -> None:
         self.is_active = False
         """Whether new connections are being reported, which is the case while gRPC's log is read."""
-        self._wakers: list[Callable[[], object]] = []
+        self._subscriber_callbacks: list[Callable[[], object]] = []
 
     @contextmanager
     def subscribe(self) -> Iterator[asyncio.Event]:
         """Yield an `asyncio.Event` that is set whenever gRPC accepts a connection during the block."""
         connected = asyncio.Event()
         wake = partial(asyncio.get_running_loop().call_soon_threadsafe, connected.set)
-        self._wakers.append(wake)
+        self._subscriber_callbacks.append(wake)
         try:
             yield connected
         finally:
-            self._wakers.remove(wake)
+            self._subscriber_callbacks.remove(wake)
 
     def notify_subscribers(self) -> None:
         """Set the event of every subscriber. The thread that reads gRPC's log calls this."""
-        for wake in self._wakers.copy():
+        for wake in self._subscriber_callbacks.copy():
             with suppress(RuntimeError):  # The loop was closed a moment ago.
                 wake()
 
@@ -174,7 +174,7 @@ def _read_grpc_log(source: int) -> None:
     limit = LogRateLimiter(time.monotonic)
     abandoned = LogRateLimiter(time.monotonic)
     with os.fdopen(source, errors="replace") as lines:
-        for line in _without_traces(iter(partial(lines.readline, LINE_CHARACTERS_MAX), "")):
+        for line in _strip_source_traces(iter(partial(lines.readline, LINE_CHARACTERS_MAX), "")):
             if not _GRPC_LOG_LINE.match(line):
                 if limit.allows("", ""):
                     _LOG.warning("native_output", extra={"line": line.strip()[:300]})
@@ -192,7 +192,7 @@ def _read_grpc_log(source: int) -> None:
                 NEW_CONNECTIONS.notify_subscribers()
 
 
-def _without_traces(lines: Iterable[str]) -> Iterator[str]:
+def _strip_source_traces(lines: Iterable[str]) -> Iterator[str]:
     """Yield gRPC's log lines without the source location traces that recent releases put into errors.
 
     Such a trace splits a log line in two. The first half is yielded at once, because a trace may or may
@@ -216,7 +216,7 @@ def _without_traces(lines: Iterable[str]) -> Iterator[str]:
 def _log_silent_connections(stopped: threading.Event) -> None:
     limit = LogRateLimiter(time.monotonic)
     while not stopped.is_set():
-        for host, port in SILENT_CONNECTIONS.start_next_period():
+        for host, port in SILENT_CONNECTIONS.collect_silent_connections():
             if limit.allows(host, str(port)):
                 hint = "TLS at a clear-text listener, another protocol, or a probe of the port"
                 _LOG.info(

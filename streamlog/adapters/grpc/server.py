@@ -275,7 +275,7 @@ async def _authenticate_and_run(
 
     If the service has no `admit` function to authenticate callers, anybody may call it.
     """
-    caller = limits.note_call(stream.call.peer)
+    caller = limits.record_call_start(stream.call.peer)
     if not caller.is_authenticated:
         with limits.count_anonymous_call(caller):
             if service.admit is None or not (user := await service.admit(stream.call)):

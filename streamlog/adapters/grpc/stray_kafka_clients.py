@@ -84,7 +84,7 @@ class StrayKafkaClientDetector:
         self._listener_name = listener
         self._sockets = sockets
         self._kafka_addresses = kafka_addresses
-        self._classified_sockets: set[AcceptedSocket] = set()
+        self._checked_sockets: set[AcceptedSocket] = set()
         self._log_limit = LogRateLimiter(time.monotonic)
 
     async def watch(self) -> None:
@@ -98,7 +98,7 @@ class StrayKafkaClientDetector:
         with NEW_CONNECTIONS.subscribe() as connected:
             try:
                 for listening in self._sockets.listening_sockets():
-                    _attach_filter(listening)
+                    _attach_kafka_packet_filter(listening)
             except OSError:
                 return
             while True:
@@ -115,13 +115,13 @@ class StrayKafkaClientDetector:
 
     async def _scan_sockets(self) -> None:
         found = await self._sockets.find_connections()
-        self._classified_sockets.intersection_update(found)
+        self._checked_sockets.intersection_update(found)
         async for each in iterate_in_time_slices(found):
-            if each not in self._classified_sockets:
+            if each not in self._checked_sockets:
                 with suppress(OSError, struct.error), each.duplicate() as same:
-                    self._classify_socket(each, same)
+                    self._close_if_kafka_client(each, same)
 
-    def _classify_socket(self, accepted: AcceptedSocket, same: socket.socket) -> None:
+    def _close_if_kafka_client(self, accepted: AcceptedSocket, same: socket.socket) -> None:
         """Close the connection if its packet filter has caught a Kafka request.
 
         If the client has sent something else, or has stayed silent for SILENT_S_MAX, remove the filter.
@@ -131,11 +131,11 @@ class StrayKafkaClientDetector:
         )
         has_received = accepted.received_bytes() > 0
         if drops and not has_received:
-            self._classified_sockets.add(accepted)
+            self._checked_sockets.add(accepted)
             self._log_stray_client(accepted.peer[0], same.getsockname()[1])
             accepted.shut_down()
         elif has_received or time.monotonic() - accepted.first_seen_at_s > SILENT_S_MAX:
-            self._classified_sockets.add(accepted)
+            self._checked_sockets.add(accepted)
             same.setsockopt(socket.SOL_SOCKET, _SO_DETACH_FILTER, 0)
 
     def _log_stray_client(self, host: str, port: int) -> None:
@@ -149,7 +149,7 @@ class StrayKafkaClientDetector:
             )
 
 
-def _attach_filter(listening: socket.socket) -> None:
+def _attach_kafka_packet_filter(listening: socket.socket) -> None:
     code = ctypes.create_string_buffer(
         b"".join(struct.pack("HBBI", *each) for each in _BPF_PROGRAM)
     )

@@ -40,7 +40,7 @@ class _DeadlineConnection(H11Protocol):
         self._idle_since = self.loop.time()
         self._set_deadline(REQUEST_TIMEOUT_S)
         if not self.shares.may_take(self._address):
-            self._close_longest_idle()
+            self._close_longest_idle_connection()
         self.shares.take(self._address)
 
     def on_response_complete(self) -> None:
@@ -59,17 +59,17 @@ class _DeadlineConnection(H11Protocol):
             self._deadline.cancel()
         self._deadline = self.loop.call_later(seconds, self._on_deadline)
 
-    def _close_longest_idle(self) -> None:
+    def _close_longest_idle_connection(self) -> None:
         """Make room for this new connection by closing the longest idle one from the same IP address.
 
         If all the others are busy, close this one. Behind a proxy all users share one address, so one
         user's idle connections must not lock out the other users.
         """
         others = (each for each in self.connections if isinstance(each, _DeadlineConnection))
-        idle = (each for each in others if each.is_idle_from(self._address))
+        idle = (each for each in others if each.is_idle_and_from_address(self._address))
         min(idle, key=attrgetter("_idle_since"), default=self).transport.abort()
 
-    def is_idle_from(self, address: str) -> bool:
+    def is_idle_and_from_address(self, address: str) -> bool:
         """Return whether this is an open connection from `address` with no request being served."""
         is_open = self._address == address and not self.transport.is_closing()
         return is_open and not self._is_being_served()
@@ -122,7 +122,7 @@ async def serving_asgi(
     if https is not None:
         certificate = HttpsCertificate(*https)
         config.ssl = certificate.context
-        reloading = start_background(certificate.keep_current(), "reload of the certificate")
+        reloading = start_background(certificate.reload_forever(), "reload of the certificate")
     server = _ServerWithoutSignals(config)
     running = asyncio.create_task(server.serve([listener]))
     try:

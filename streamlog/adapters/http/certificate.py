@@ -25,9 +25,11 @@ class HttpsCertificate:
     def __init__(self, cert_file: Path, key_file: Path, *, for_grpc: bool = False) -> None:
         """Read the certificate and its key, which blocks. Raises CommandFailed if they are unusable."""
         self._files = str(cert_file), str(key_file)
-        self._load = partial(tls.load_https, *self._files, for_grpc=for_grpc)
+        self._load_certificate = partial(
+            tls.load_https_certificate, *self._files, for_grpc=for_grpc
+        )
         try:
-            self.key_pair, self._current_context = self._load()
+            self.key_pair, self._current_context = self._load_certificate()
         except StreamlogError as error:
             why = f"the HTTPS certificate cannot be used: {error.message}"
             raise CommandFailed(why, EXIT_USAGE) from None
@@ -38,7 +40,7 @@ class HttpsCertificate:
         self._reload_requested = asyncio.Event()
         on_reload_signal(self._reload_requested.set)
 
-    async def keep_current(self) -> None:
+    async def reload_forever(self) -> None:
         """Reload the files at intervals and on SIGHUP, until this is cancelled."""
         while True:
             with suppress(TimeoutError):
@@ -50,7 +52,7 @@ class HttpsCertificate:
 
     async def _reload(self) -> None:
         try:
-            pair, context = await asyncio.to_thread(self._load)
+            pair, context = await asyncio.to_thread(self._load_certificate)
         except StreamlogError as error:
             if error.message != self._last_reload_error:
                 self._last_reload_error = error.message

@@ -133,8 +133,8 @@ class _BoundedHttpServer(socketserver.ThreadingMixIn, HTTPServer):
         self._tls = tls
         self._handshake_timeout_ms = handshake_timeout_ms
         self._log_limit = LogRateLimiter(time.monotonic)
-        self._free_slots = threading.BoundedSemaphore(CONNECTIONS_MAX)
-        super().__init__(address, _Handler)
+        self._connection_slots = threading.BoundedSemaphore(CONNECTIONS_MAX)
+        super().__init__(address, _RequestHandler)
 
     def server_bind(self) -> None:
         # HTTPServer.server_bind would look up the host's name, which can be slow.
@@ -150,20 +150,20 @@ class _BoundedHttpServer(socketserver.ThreadingMixIn, HTTPServer):
             raise
 
     def process_request(self, request: Any, client_address: Any) -> None:
-        if not self._free_slots.acquire(blocking=False):
+        if not self._connection_slots.acquire(blocking=False):
             self.shutdown_request(request)
             return
         try:
             super().process_request(request, client_address)
         except BaseException:
-            self._free_slots.release()
+            self._connection_slots.release()
             raise
 
     def process_request_thread(self, request: Any, client_address: Any) -> None:
         try:
             super().process_request_thread(request, client_address)
         finally:
-            self._free_slots.release()
+            self._connection_slots.release()
 
     def finish_request(self, request: Any, client_address: Any) -> None:
         if self._tls is not None:
@@ -225,7 +225,7 @@ async def _handle_unless_abandoned(
     return None if abandoned.is_set() else await handle_path(path)
 
 
-class _Handler(BaseHTTPRequestHandler):
+class _RequestHandler(BaseHTTPRequestHandler):
     """Handles one HTTP connection to the metrics and health server. It carries only one request."""
 
     server: _BoundedHttpServer
@@ -234,7 +234,7 @@ class _Handler(BaseHTTPRequestHandler):
     def setup(self) -> None:
         super().setup()
         self.rfile.close()
-        bounded = _BoundedInput(self.connection, time.monotonic() + REQUEST_TIMEOUT_SECONDS)
+        bounded = _BoundedSocketReader(self.connection, time.monotonic() + REQUEST_TIMEOUT_SECONDS)
         self.rfile = io.BufferedReader(bounded, REQUEST_BYTES_MAX)
 
     def finish(self) -> None:
@@ -292,7 +292,7 @@ class _Handler(BaseHTTPRequestHandler):
         """Log nothing, because probes arrive every second."""
 
 
-class _BoundedInput(io.RawIOBase):
+class _BoundedSocketReader(io.RawIOBase):
     """Reads from a socket until a deadline, and at most REQUEST_BYTES_MAX bytes."""
 
     def __init__(self, connection: socket.socket, deadline: float) -> None:

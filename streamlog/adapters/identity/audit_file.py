@@ -50,7 +50,9 @@ class AuditFile:
         self._path = path
         self._file = _open_for_append(path)
         self._event_queue: queue.Queue[Mapping[str, object]] = queue.Queue(EVENTS_WAITING_MAX)
-        self._queue_drop_count = self._write_drop_count = self._drops_reported_in_file = 0
+        self._drops_from_full_queue = self._drops_from_write_errors = (
+            self._drops_reported_in_file
+        ) = 0
         self._last_warned_at_s = -math.inf
         self._closing = threading.Event()
         self._thread = threading.Thread(target=self._write_until_closed, name="audit", daemon=True)
@@ -61,7 +63,7 @@ class AuditFile:
         try:
             self._event_queue.put_nowait(event)
         except queue.Full:
-            self._queue_drop_count += 1
+            self._drops_from_full_queue += 1
             self._log_dropped_events("events arrive faster than they can be written")
 
     def close(self) -> None:
@@ -69,13 +71,13 @@ class AuditFile:
         self._closing.set()
         self._thread.join(STOP_TIMEOUT_S)
         if self._thread.is_alive() or self._dropped_count > self._drops_reported_in_file:
-            self._queue_drop_count += self._event_queue.qsize()
+            self._drops_from_full_queue += self._event_queue.qsize()
             self._last_warned_at_s = -math.inf
             self._log_dropped_events("the node is stopping, and the file cannot be written")
 
     @property
     def _dropped_count(self) -> int:
-        return self._queue_drop_count + self._write_drop_count
+        return self._drops_from_full_queue + self._drops_from_write_errors
 
     def _log_dropped_events(self, reason: str) -> None:
         if time.monotonic() - self._last_warned_at_s >= WARNING_INTERVAL_S:
@@ -102,7 +104,7 @@ class AuditFile:
                 self._append(b"".join(lines))
             self._drops_reported_in_file += unreported
         except OSError as error:
-            self._write_drop_count += len(events)
+            self._drops_from_write_errors += len(events)
             self._log_dropped_events(str(error))
 
     def _append(self, lines: bytes) -> None:

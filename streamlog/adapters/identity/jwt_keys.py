@@ -16,7 +16,7 @@ from typing import Any, Final
 import jwt
 
 from streamlog.access.ports import JwtClaims, TokenExpired, TokenRefused
-from streamlog.model.access.checks import is_role_name
+from streamlog.model.access.checks import is_valid_role_name
 from streamlog.model.access.tokens import TOKEN_CHARACTERS_MAX
 from streamlog.model.settings.node import NodeConfig
 
@@ -215,4 +215,4 @@ def _roles_from_claims(claims: Mapping[str, Any], name: str) -> tuple[str, ...]:
     if not all(isinstance(role, str) for role in roles):
         raise TokenRefused(f"the claim {name} (oidc.roles.claim) is not a list of names")
     # No ACL can name an invalid role, and a lone surrogate could not be encoded in a response.
-    return tuple(filter(is_role_name, roles))
+    return tuple(filter(is_valid_role_name, roles))

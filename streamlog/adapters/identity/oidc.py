@@ -36,7 +36,7 @@ from streamlog.adapters.identity.jwt_keys import (
 from streamlog.adapters.secret_file import read_pem_file, unusable_file_error
 from streamlog.model.redaction import redact_and_truncate
 from streamlog.model.settings.node import NodeConfig
-from streamlog.model.settings.security import is_protected_url
+from streamlog.model.settings.security import is_https_or_loopback_url
 
 REFRESH_INTERVAL_S: Final = 300.0
 FIRST_RETRY_PAUSE_S: Final = 1.0
@@ -167,7 +167,10 @@ def _keys_url(discovery: bytes, issuer: str) -> str:
     if (named := content.get("issuer")) != issuer:
         raise ValueError(f"oidc.issuer is {issuer!r}, but the provider calls itself {named!r}")
     url = str(content.get("jwks_uri"))
-    if not is_protected_url(url) or urlsplit(url).scheme not in {"https", urlsplit(issuer).scheme}:
+    if not is_https_or_loopback_url(url) or urlsplit(url).scheme not in {
+        "https",
+        urlsplit(issuer).scheme,
+    }:
         raise ValueError(f"jwks_uri does not begin with https://: {url!r}")
     return url
 

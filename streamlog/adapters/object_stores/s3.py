@@ -19,7 +19,7 @@ from obstore.exceptions import AlreadyExistsError, BaseError
 
 from streamlog.adapters.object_stores.s3_variables import (
     CA_BUNDLE_VARIABLE,
-    store_config,
+    s3_config_from_environment,
     trusted_certificates,
 )
 from streamlog.model.object_store import (
@@ -68,15 +68,15 @@ class S3Store:
                 " letters, digits, '.', '-' and '_', and give a server's address in AWS_ENDPOINT_URL"
             )
         self.location = location.removesuffix("/")
-        config: Any = {**store_config(environment), "disable_bulk_delete": True}
-        self._server = config.get("endpoint", "Amazon S3")
+        config: Any = {**s3_config_from_environment(environment), "disable_bulk_delete": True}
+        self._server_name = config.get("endpoint", "Amazon S3")
         options: Any = {
-            "allow_http": self._server.startswith("http://"),
+            "allow_http": self._server_name.startswith("http://"),
             "timeout": REQUEST_TIMEOUT,
         }
         if certificates := trusted_certificates(environment):
             options["root_certificate"] = certificates
-        self._create_store = partial(
+        self._create_s3_client = partial(
             obstore.store.S3Store,
             found[1],
             prefix=found[2][1:] or None,
@@ -85,7 +85,7 @@ class S3Store:
         )
         self._config_with_checksum: Any = _CHECKSUM_CONFIG | config
         try:
-            self._store = self._create_store(
+            self._store = self._create_s3_client(
                 config=config if "endpoint" in config else self._config_with_checksum
             )
         except BaseError as error:
@@ -107,13 +107,13 @@ class S3Store:
                     raise
                 # This loads the system's certificates, which takes too long for the event loop.
                 self._store = await asyncio.to_thread(
-                    self._create_store, config=self._config_with_checksum
+                    self._create_s3_client, config=self._config_with_checksum
                 )
             await self._put_once(name, content, exclusive=exclusive)
 
     async def _put_once(self, name: str, content: bytes, *, exclusive: bool) -> None:
         if exclusive and self._lacks_conditional_writes:
-            raise ExclusiveWriteUnsupported(f"{self._server} has no conditional writes")
+            raise ExclusiveWriteUnsupported(f"{self._server_name} has no conditional writes")
         with self._translating_errors("write", name, exclusive=exclusive):
             mode: Any = "create" if exclusive else "overwrite"
             await self._store.put_async(name, content, mode=mode, use_multipart=False)
@@ -158,7 +158,7 @@ class S3Store:
                 why = f"{answer[2]} ({code})"
             elif causes := re.findall(r'message: "(.*)"|(TimedOut|InvalidCertificate)', text):
                 code = "".join(causes[-1])
-                why = f"{self._server} cannot be reached ({code})"
+                why = f"{self._server_name} cannot be reached ({code})"
             else:
                 why = text.partition("\n")[0][:500]
             if status:

@@ -34,7 +34,7 @@ _ENDPOINT_URL_PATTERN: Final = re.compile(
 )
 
 
-def store_config(environment: Mapping[str, str]) -> dict[str, str]:
+def s3_config_from_environment(environment: Mapping[str, str]) -> dict[str, str]:
     """Read the S3 credentials, region and endpoint from the AWS_* variables. Raises ValueError."""
     set_variables = {
         variable: value

@@ -120,24 +120,24 @@ class PeerChannel:
         With TLS, only the node `node_id` is accepted as the peer, or any node if `node_id` is None.
         """
         self._address = address
-        self._trust = trust
+        self._peer_trust = trust
         self._node_id = node_id
         self._frame_bytes_max = message_bytes_max + MESSAGE_SLACK_BYTES
-        self._endpoints = endpoints
+        self._endpoint_cache = endpoints
         self._opening_streams: dict[PeerClientStream, None] = {}
         """The streams that are still connecting."""
         self._connections: dict[ClientConnection, None] = {}
         self._idle_connections = reuse.IdleConnectionPool()
-        self._no_reuse_until_s = 0.0
+        self._connection_reuse_off_until_s = 0.0
         self._is_open = True
 
     async def unary(self, method: str, request: bytes, timeout_ms: float) -> bytes:
         """Make a unary call, and reuse an idle connection to the node if there is one."""
         try:
             async with asyncio.timeout(timeout_ms / 1_000):
-                connection = await self._begin_on_idle_connection(
+                connection = await self._begin_call_on_idle_connection(
                     method
-                ) or await self._begin_on_new_connection(method)
+                ) or await self._begin_call_on_new_connection(method)
                 if connection is None:
                     return await self._call_as_stream(method, request)
                 return await self._finish_unary_call(connection, request)
@@ -145,7 +145,7 @@ class PeerChannel:
             reason = f"{self._address} did not answer {method} within {timeout_ms:.0f} ms"
             raise CallFailed(StatusCode.DEADLINE_EXCEEDED, reason) from None
 
-    async def _begin_on_idle_connection(self, method: str) -> ClientConnection | None:
+    async def _begin_call_on_idle_connection(self, method: str) -> ClientConnection | None:
         """Announce a unary call on an idle connection, and return the connection if the node accepts.
 
         Return None if no connection is idle, or if the idle one can no longer be used.
@@ -155,7 +155,7 @@ class PeerChannel:
             return None
         accepted = False
         try:
-            if self._trust.allows_reuse(connection):
+            if self._peer_trust.may_reuse_connection(connection):
                 with suppress(CallFailed, TimeoutError):
                     async with asyncio.timeout(reuse.ACCEPT_TIMEOUT_MS / 1_000):
                         await reuse.begin_call(connection, method)
@@ -166,14 +166,14 @@ class PeerChannel:
                 self._idle_connections.clear()  # The other idle connections are probably broken too.
         return connection if accepted else None
 
-    async def _begin_on_new_connection(self, method: str) -> ClientConnection | None:
+    async def _begin_call_on_new_connection(self, method: str) -> ClientConnection | None:
         """Open a reusable connection, announce a unary call on it, and return it. Raises CallFailed.
 
         Return None if the other node refuses reusable connections. It does so if it runs an older
         release, or if this node was removed from the cluster.
         """
         now_s = asyncio.get_running_loop().time()
-        if now_s < self._no_reuse_until_s:
+        if now_s < self._connection_reuse_off_until_s:
             return None
         connection = await self.stream(reuse.UNARY_CALLS_METHOD).wait_until_open()
         try:
@@ -182,7 +182,7 @@ class PeerChannel:
             connection.cancel()
             if failure.code not in {StatusCode.UNIMPLEMENTED, StatusCode.PERMISSION_DENIED}:
                 raise
-            self._no_reuse_until_s = now_s + NO_REUSE_MS / 1_000
+            self._connection_reuse_off_until_s = now_s + NO_REUSE_MS / 1_000
             return None
         return connection
 
@@ -241,9 +241,9 @@ class PeerChannel:
 
     async def open_connection(self, method: str) -> ClientConnection:
         """Open a connection for one call. Raises CallFailed."""
-        if self._trust.tls is None:
+        if self._peer_trust.tls is None:
             return await self._discover_and_connect(method)
-        turns = self._endpoints.connect_semaphore(self._address, self._node_id)
+        turns = self._endpoint_cache.connect_semaphore(self._address, self._node_id)
         try:
             async with asyncio.timeout(TLS_OPEN_TIMEOUT_MS / 1_000), turns:
                 return await self._discover_and_connect(method)
@@ -255,20 +255,20 @@ class PeerChannel:
         """Connect to the node's cached peer port. If that fails, ask the node for its port, and retry."""
         if any(connection.is_broken for connection in self._connections):
             # A caller that saw the failure may retry before that connection has closed.
-            self._endpoints.forget(self._address)
-        known = self._endpoints.cached.get(self._address)
+            self._endpoint_cache.forget(self._address)
+        known = self._endpoint_cache.cached.get(self._address)
         if known is not None:
             with suppress(OSError):  # The node may have restarted on another port.
                 return await self._connect(known, method)
         try:
-            endpoint = await self._endpoints.discover(self._address, CONNECT_TIMEOUT_MS)
+            endpoint = await self._endpoint_cache.discover(self._address, CONNECT_TIMEOUT_MS)
         except CallFailed:
             # Try the last endpoint, so that a flooded client port cannot isolate the node.
-            last = self._endpoints.last_known.get(self._address)
+            last = self._endpoint_cache.last_known_endpoints.get(self._address)
             if known is None and last is not None and last.tls:
                 with suppress(OSError):
                     connection = await self._connect(last, method)
-                    self._endpoints.cached[self._address] = last
+                    self._endpoint_cache.cached[self._address] = last
                     return connection
             raise
         try:
@@ -277,11 +277,11 @@ class PeerChannel:
             reason = (
                 f"its certificate or handshake fails with peer.ca.file: {tls_error_text(error)}"
             )
-            raise self._endpoints.report_tls_refusal(self._address, reason) from error
+            raise self._endpoint_cache.report_tls_refusal(self._address, reason) from error
         except OSError as error:
             reason = str(error) or "timeout"
             if error.errno not in OUT_OF_DESCRIPTORS_ERRNOS:
-                self._endpoints.mark_unreachable(self._address, endpoint.port)
+                self._endpoint_cache.mark_unreachable(self._address, endpoint.port)
                 _LOG.warning(
                     "peer_direct_unreachable",
                     extra={"peer": self._address, "port": endpoint.port, "reason": reason},
@@ -297,7 +297,7 @@ class PeerChannel:
 
         On failure, drop that port from the cache, and raise OSError or CallFailed.
         """
-        tls = self._tls_for(endpoint)
+        tls = self._choose_tls_for_endpoint(endpoint)
         verify = None if tls is None else partial(self._verify_peer, tls)
         host, _ = split_address(self._address)
         connection = ClientConnection(
@@ -313,42 +313,42 @@ class PeerChannel:
                 )
         except BaseException:
             connection.cancel()
-            self._endpoints.forget(self._address)
+            self._endpoint_cache.forget(self._address)
             raise
         self._connections[connection] = None
         connection.closed.add_done_callback(lambda _: self._on_connection_closed(connection))
         return connection
 
-    def _tls_for(self, endpoint: pb.PeerEndpointResponse) -> PeerTls | None:
+    def _choose_tls_for_endpoint(self, endpoint: pb.PeerEndpointResponse) -> PeerTls | None:
         """Return the certificates to connect with, or None for clear text.
 
         Raises CallFailed if the two nodes' peer.tls settings conflict.
         """
-        if self._trust.is_tls_required and not endpoint.tls:
-            raise self._endpoints.report_tls_refusal(
+        if self._peer_trust.is_tls_required and not endpoint.tls:
+            raise self._endpoint_cache.report_tls_refusal(
                 self._address, "peer.tls is off there and required here"
             )
-        if self._trust.tls is None and endpoint.tls_required:
-            raise self._endpoints.report_tls_refusal(
+        if self._peer_trust.tls is None and endpoint.tls_required:
+            raise self._endpoint_cache.report_tls_refusal(
                 self._address, "peer.tls is required there and off here"
             )
-        return self._trust.tls if endpoint.tls else None
+        return self._peer_trust.tls if endpoint.tls else None
 
     def _verify_peer(
         self, tls: PeerTls, connection: ClientConnection, transport: asyncio.BaseTransport
     ) -> None:
         try:
-            node_id = self._trust.identify_node(connection, transport, tls)
-            self._trust.check_not_removed(node_id)
+            node_id = self._peer_trust.identify_node(connection, transport, tls)
+            self._peer_trust.check_not_removed(node_id)
         except CertificateRefused as error:
-            raise self._endpoints.report_tls_refusal(self._address, str(error)) from error
+            raise self._endpoint_cache.report_tls_refusal(self._address, str(error)) from error
         if self._node_id not in {None, node_id}:
             reason = (
                 f"node {self._node_id} was called, and the certificate is that of node {node_id}"
             )
-            raise self._endpoints.report_tls_refusal(self._address, reason)
+            raise self._endpoint_cache.report_tls_refusal(self._address, reason)
 
     def _on_connection_closed(self, connection: ClientConnection) -> None:
         self._connections.pop(connection, None)
         if connection.is_broken:
-            self._endpoints.forget(self._address)
+            self._endpoint_cache.forget(self._address)

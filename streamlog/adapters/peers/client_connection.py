@@ -13,8 +13,8 @@ from streamlog.adapters.peers.frames import (
     FrameType,
     MalformedStream,
     MessageTooLarge,
-    client_preface,
-    frame_header,
+    encode_client_preface,
+    encode_frame_header,
     parse_end_payload,
     read_server_preface,
 )
@@ -85,7 +85,7 @@ class ClientConnection(PeerConnection):
         if not self._closed_for_sending and self._failure is None:
             assert self._transport is not None
             self._is_half_closed = self._closed_for_sending = True
-            self._transport.write(frame_header(FrameType.HALF_CLOSE, 0))
+            self._transport.write(encode_frame_header(FrameType.HALF_CLOSE, 0))
 
     def cancel(self) -> None:
         self._discard_input()
@@ -111,7 +111,7 @@ class ClientConnection(PeerConnection):
             self._discard_input()
             self._loop.call_soon(self.abort)
         else:
-            self._transport.write(client_preface(self._listener_id, self._method))
+            self._transport.write(encode_client_preface(self._listener_id, self._method))
 
     def _handle_preface(self, data: bytes) -> int | None:
         return read_server_preface(data)
@@ -123,8 +123,8 @@ class ClientConnection(PeerConnection):
         self._peer_finished_sending = self._closed_for_sending = True
         if failure is not None:
             self._fail_call(failure)
-        self._wake_all()
-        self.close_soon()
+        self._wake_sender_and_receiver()
+        self.close_after_flush()
 
     def _on_malformed_stream(self, error: MalformedStream) -> None:
         _LOG.warning(
@@ -140,7 +140,7 @@ class ClientConnection(PeerConnection):
     def _on_connection_lost(self, error: Exception | None) -> None:
         if not self._peer_finished_sending:
             reason = str(error) if error is not None else "it was closed"
-            if self._verify_peer is not None and self._preface == b"":
+            if self._verify_peer is not None and self._partial_preface == b"":
                 # In TLS 1.3 a client's handshake ends before its certificate is verified.
                 reason += "; if it refuses this certificate, its log says why (peer_tls_refused)"
             self._fail_call(

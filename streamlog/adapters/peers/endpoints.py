@@ -54,11 +54,11 @@ class PeerEndpointCache:
     def __init__(self, certificates: NodeCertificates, *, tls_first: bool) -> None:
         """Start with an empty cache. `tls_first` says whether to try TLS first at a new address."""
         self._certificates = certificates
-        self._tls_first = tls_first
+        self._tries_tls_first = tls_first
         self.cached: dict[str, pb.PeerEndpointResponse] = {}
-        self.last_known: dict[str, pb.PeerEndpointResponse] = {}
+        self.last_known_endpoints: dict[str, pb.PeerEndpointResponse] = {}
         """The last known endpoints, including those that `forget` has removed from `cached`."""
-        self._speaks_tls: dict[str, bool] = {}
+        self._uses_tls_by_address: dict[str, bool] = {}
         self._unreachable_ports: dict[str, int] = {}
         """The peer ports that could not be reached, by address.
 
@@ -70,7 +70,7 @@ class PeerEndpointCache:
     async def discover(self, address: str, timeout_ms: float) -> pb.PeerEndpointResponse:
         """Ask the node at this client address for its peer port, and cache that. Raises CallFailed."""
         request = pb.PeerEndpointRequest(unreachable_port=self._unreachable_ports.pop(address, 0))
-        answer = await self._call_peer_endpoint(address, request.SerializeToString(), timeout_ms)
+        answer = await self._request_peer_endpoint(address, request.SerializeToString(), timeout_ms)
         try:
             endpoint = pb.PeerEndpointResponse.FromString(answer)
         except DecodeError as error:
@@ -81,8 +81,8 @@ class PeerEndpointCache:
                 f"{address} speaks version {endpoint.version} of the protocol between nodes, on port"
                 f" {endpoint.port}, and this node version {VERSION}: upgrade all nodes to one release",
             )
-        _put_bounded(self.cached, address, endpoint)
-        _put_bounded(self.last_known, address, endpoint)
+        _put_in_bounded_cache(self.cached, address, endpoint)
+        _put_in_bounded_cache(self.last_known_endpoints, address, endpoint)
         return endpoint
 
     def connect_semaphore(self, address: str, node_id: int | None) -> asyncio.Semaphore:
@@ -101,7 +101,7 @@ class PeerEndpointCache:
 
     def mark_unreachable(self, address: str, port: int) -> None:
         """Record that the node's peer port could not be reached."""
-        _put_bounded(self._unreachable_ports, address, port)
+        _put_in_bounded_cache(self._unreachable_ports, address, port)
 
     def report_tls_refusal(self, address: str, reason: str) -> CallFailed:
         """Log that TLS prevents a connection to the node, and return the error for the caller."""
@@ -110,10 +110,12 @@ class PeerEndpointCache:
             _LOG.warning("peer_tls_refused", extra={"peer": address, "reason": reason})
         return CallFailed(StatusCode.UNAVAILABLE, f"{address}: {reason}")
 
-    async def _call_peer_endpoint(self, address: str, request: bytes, timeout_ms: float) -> bytes:
+    async def _request_peer_endpoint(
+        self, address: str, request: bytes, timeout_ms: float
+    ) -> bytes:
         """Call `PeerEndpoint`, trying both clear text and TLS. Raises CallFailed."""
         own = self._certificates.listener
-        first = self._speaks_tls.get(address, self._tls_first)
+        first = self._uses_tls_by_address.get(address, self._tries_tls_first)
         failures = []
         for tls in (first, not first):
             ca = (own.ca if own else b"") if tls else None
@@ -132,7 +134,7 @@ class PeerEndpointCache:
                     raise
                 failures.append(failure)
             else:
-                _put_bounded(self._speaks_tls, address, tls)
+                _put_in_bounded_cache(self._uses_tls_by_address, address, tls)
                 return answer
         for error_text in (each.message.removeprefix(f"{address}: ") for each in failures):
             if _NO_TLS_ERROR not in error_text and any(
@@ -158,7 +160,7 @@ async def _has_one_ip_address(address: str) -> bool:
         return False
 
 
-def _put_bounded(table: dict[str, Value], address: str, value: Value) -> None:
+def _put_in_bounded_cache(table: dict[str, Value], address: str, value: Value) -> None:
     """Store a value by address, and clear the table first if it has ENDPOINTS_MAX entries."""
     if len(table) >= ENDPOINTS_MAX:
         table.clear()

@@ -84,7 +84,7 @@ class ClientPreface(NamedTuple):
     size_bytes: int
 
 
-def client_preface(listener_id: int, method: str) -> bytes:
+def encode_client_preface(listener_id: int, method: str) -> bytes:
     """Encode the bytes with which the calling node opens a connection.
 
     `method` must have 1 to 255 ASCII characters.
@@ -128,12 +128,12 @@ def read_server_preface(data: bytes) -> int | None:
     return len(SERVER_PREFACE)
 
 
-def frame_header(kind: FrameType, length: int) -> bytes:
+def encode_frame_header(kind: FrameType, length: int) -> bytes:
     """Return the header for a payload of `length` bytes."""
     return _FRAME_HEADER.pack(length, kind)
 
 
-def end_payload(failure: CallFailed | None) -> bytes:
+def encode_end_payload(failure: CallFailed | None) -> bytes:
     """Encode a call's final status as the payload of an END frame. A `failure` of None means success."""
     if failure is None:
         return _STATUS_HEADER.pack(StatusCode.OK, 0)
@@ -142,10 +142,10 @@ def end_payload(failure: CallFailed | None) -> bytes:
     return _STATUS_HEADER.pack(failure.code, len(text)) + text + details
 
 
-def end_frame(failure: CallFailed | None) -> bytes:
+def encode_end_frame(failure: CallFailed | None) -> bytes:
     """Encode the END frame that finishes a call with its status. A `failure` of None means success."""
-    payload = end_payload(failure)
-    return frame_header(FrameType.END, len(payload)) + payload
+    payload = encode_end_payload(failure)
+    return encode_frame_header(FrameType.END, len(payload)) + payload
 
 
 def parse_end_payload(payload: bytes) -> CallFailed | None:
@@ -171,7 +171,7 @@ class FrameReader:
         self._partial_header = b""
         """The received part of an incomplete header."""
         self._kind = FrameType.MESSAGE
-        self._chunks: list[bytes | bytearray | memoryview] = []
+        self._payload_chunks: list[bytes | bytearray | memoryview] = []
         """The received parts of an incomplete payload."""
         self._missing_bytes = 0
         """The number of bytes that the incomplete payload lacks, or 0 if there is none."""
@@ -192,9 +192,9 @@ class FrameReader:
                 self._buffer_chunk(data)
                 return
             position = self._missing_bytes
-            self._chunks.append(memoryview(data)[:position])
-            payload = b"".join(self._chunks)
-            self._chunks = []
+            self._payload_chunks.append(memoryview(data)[:position])
+            payload = b"".join(self._payload_chunks)
+            self._payload_chunks = []
             self._missing_bytes = 0
             yield self._kind, payload
         elif self._partial_header:
@@ -217,11 +217,11 @@ class FrameReader:
     def _buffer_chunk(self, data: bytes | memoryview) -> None:
         self._missing_bytes -= len(data)
         if len(data) >= _MERGE_BELOW_BYTES:
-            self._chunks.append(data)
-        elif self._chunks and isinstance(self._chunks[-1], bytearray):
-            self._chunks[-1] += data
+            self._payload_chunks.append(data)
+        elif self._payload_chunks and isinstance(self._payload_chunks[-1], bytearray):
+            self._payload_chunks[-1] += data
         else:
-            self._chunks.append(bytearray(data))
+            self._payload_chunks.append(bytearray(data))
 
     def _validate_frame_header(self, number: int, length: int) -> FrameType:
         match number:

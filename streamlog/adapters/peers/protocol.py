@@ -21,7 +21,12 @@ from typing import Any, ClassVar, Final, Generic, TypeVar, cast
 
 from replication.errors import invariant
 from replication.ports import CallFailed, StatusCode
-from streamlog.adapters.peers.frames import FrameReader, FrameType, MalformedStream, frame_header
+from streamlog.adapters.peers.frames import (
+    FrameReader,
+    FrameType,
+    MalformedStream,
+    encode_frame_header,
+)
 from streamlog.adapters.tcp.keepalive import enable_keepalive
 
 UNREAD_BYTES_MAX: Final = 1 << 20
@@ -74,7 +79,7 @@ class PeerConnection(asyncio.Protocol):
         self._host = "unknown"
         self.peer = "direct:unknown"
         """The name of the other end, for logs."""
-        self._preface: bytes | None = b""
+        self._partial_preface: bytes | None = b""
         """The received part of the other end's preface, or None once it is complete."""
         self._frame_reader = FrameReader(message_bytes_max)
         self._unread_messages: deque[bytes] = deque()
@@ -100,7 +105,7 @@ class PeerConnection(asyncio.Protocol):
         if self._transport is not None and not self.closed.done():
             self._transport.abort()
 
-    def close_soon(self) -> None:
+    def close_after_flush(self) -> None:
         """Close once the buffered data is sent, without waiting for the other end."""
         if self._transport is not None and not self._transport.is_closing():
             self._transport.close()
@@ -197,13 +202,13 @@ class PeerConnection(asyncio.Protocol):
             return
         assert self._transport is not None
         try:
-            if self._preface is not None:
-                self._preface += data
-                taken = self._handle_preface(self._preface)
+            if self._partial_preface is not None:
+                self._partial_preface += data
+                taken = self._handle_preface(self._partial_preface)
                 if taken is None:
                     return
-                data = self._preface[taken:]
-                self._preface = None
+                data = self._partial_preface[taken:]
+                self._partial_preface = None
             for kind, payload in self._frame_reader.feed(data):
                 if self._is_discarding_input:
                     return
@@ -231,7 +236,7 @@ class PeerConnection(asyncio.Protocol):
     def connection_lost(self, error: Exception | None) -> None:
         self._writing_paused = False
         self._on_connection_lost(error)
-        self._wake_all()
+        self._wake_sender_and_receiver()
         if not self.closed.done():
             self.closed.set_result(None)
 
@@ -260,7 +265,7 @@ class PeerConnection(asyncio.Protocol):
 
     def _write_message_frame(self, message: bytes) -> None:
         assert self._transport is not None
-        header = frame_header(FrameType.MESSAGE, len(message))
+        header = encode_frame_header(FrameType.MESSAGE, len(message))
         if len(message) < _JOIN_BELOW_BYTES:
             self._transport.write(header + message)
         else:  # asyncio's `writelines` lacks flow control in Python 3.12.0-3.12.8 and 3.13.0-3.13.1.
@@ -306,9 +311,9 @@ class PeerConnection(asyncio.Protocol):
         """
         if self._failure is None:
             self._failure = failure
-        self._wake_all()
+        self._wake_sender_and_receiver()
 
-    def _wake_all(self) -> None:
+    def _wake_sender_and_receiver(self) -> None:
         _wake(self._receive_waiter)
         _wake(self._send_waiter)
 

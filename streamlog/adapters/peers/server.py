@@ -41,8 +41,8 @@ from streamlog.adapters.peers.frames import (
     FrameType,
     MalformedStream,
     MessageTooLarge,
-    end_frame,
-    end_payload,
+    encode_end_frame,
+    encode_end_payload,
     read_client_preface,
 )
 from streamlog.adapters.peers.protocol import PeerConnection
@@ -110,8 +110,8 @@ class ServerConnection(PeerConnection):
                     "peer_connection_refused", extra={"peer": self.peer, "reason": refusal.message}
                 )
             self._is_ending = self._closed_for_sending = self._is_discarding_input = True
-            self._transport.write(SERVER_PREFACE + end_frame(refusal))
-            self._loop.call_soon(self.close_soon)
+            self._transport.write(SERVER_PREFACE + encode_end_frame(refusal))
+            self._loop.call_soon(self.close_after_flush)
             return
         self._timer = self._loop.call_later(PREFACE_TIMEOUT_MS / 1_000, self._on_preface_timeout)
 
@@ -160,7 +160,7 @@ class ServerConnection(PeerConnection):
         if kind is not FrameType.HALF_CLOSE or self._peer_finished_sending:
             raise MalformedStream(f"an unexpected frame of type {kind.name}")
         self._peer_finished_sending = True
-        self._wake_all()
+        self._wake_sender_and_receiver()
 
     def _on_malformed_stream(self, error: MalformedStream) -> None:
         if self._listener.log_limit.allows(self._host, str(error)):
@@ -211,16 +211,16 @@ class ServerConnection(PeerConnection):
             try:
                 response = await handler(self.call, request)
             except CallFailed as failure:
-                await self.send(end_payload(failure))
+                await self.send(encode_end_payload(failure))
             else:
-                await self.send(end_payload(None))
+                await self.send(encode_end_payload(None))
                 await self.send(response)
                 del response
             del request  # An idle connection must not hold large messages.
-            if not self._listener.keeps_idle_connections:
+            if not self._listener.has_room_for_idle_connections:
                 return
             method = await self._receive_next_method()
-            if not self._listener.trust.allows_reuse(self):
+            if not self._listener.trust.may_reuse_connection(self):
                 return
 
     async def _receive_next_method(self) -> str | None:
@@ -257,8 +257,8 @@ class ServerConnection(PeerConnection):
         self._is_ending = self._closed_for_sending = True
         self._stop_timer()
         self._discard_input()
-        self._transport.write(end_frame(answer))
-        self._wake_all()
+        self._transport.write(encode_end_frame(answer))
+        self._wake_sender_and_receiver()
         self._resume_reading()
         self._start_linger_timer()
 
@@ -275,7 +275,7 @@ class ServerConnection(PeerConnection):
         elif unsent:
             self.abort()
         else:
-            self.close_soon()
+            self.close_after_flush()
 
     def _on_preface_timeout(self) -> None:
         self._on_malformed_stream(MalformedStream(f"no preface within {PREFACE_TIMEOUT_MS} ms"))
@@ -318,7 +318,7 @@ class PeerPortListener:
         self._is_open = True
 
     @property
-    def keeps_idle_connections(self) -> bool:
+    def has_room_for_idle_connections(self) -> bool:
         """Whether a connection may stay open for reuse after its unary call.
 
         It may only while at most half of the connection limit is used, to leave room for streams.
@@ -354,7 +354,7 @@ class PeerPortListener:
             connection.cancel()
         await self._wait_for_handlers(None)
         for connection in connections:
-            connection.close_soon()
+            connection.close_after_flush()
         if connections:
             closed = [connection.closed for connection in connections]
             await asyncio.wait(closed, timeout=_CLOSE_TIMEOUT_MS / 1_000)

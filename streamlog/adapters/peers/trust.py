@@ -52,7 +52,7 @@ class PeerTrust:
         self._certificates = certificates
         self.is_tls_required = required
         """Whether clear text is forbidden in both directions."""
-        self.is_removed: Callable[[int], bool] = lambda _node_id: False
+        self.is_node_removed: Callable[[int], bool] = lambda _node_id: False
         """A callback that says whether a node id was removed. The owner of the metadata sets it."""
         self._verified_peers: dict[PeerConnection, _VerifiedPeer] = {}
 
@@ -81,12 +81,12 @@ class PeerTrust:
 
     def check_not_removed(self, node_id: int) -> None:
         """Raise CertificateRefused if the node was removed. A removed node's id is never reused."""
-        if self.is_removed(node_id):
+        if self.is_node_removed(node_id):
             raise CertificateRefused(
                 f"the certificate is that of node {node_id}, which was removed from the cluster"
             )
 
-    def allows_reuse(self, connection: PeerConnection) -> bool:
+    def may_reuse_connection(self, connection: PeerConnection) -> bool:
         """Return whether an existing connection is still trusted enough to carry a new call.
 
         It is not if this node has reloaded its certificates since the handshake, or if

@@ -27,7 +27,7 @@ from streamlog.adapters.tls.certificates import PeerTls, tls_error_text
 from streamlog.model.log_limit import LogRateLimiter
 from streamlog.model.proxy_header import HEADER_BYTES_MAX, ProxyHeader, parse_header
 from streamlog.model.settings.proxies import IpNetwork
-from streamlog.serving.turns import oldest_of_busiest
+from streamlog.serving.turns import oldest_client_of_busiest_address
 
 HANDSHAKES_MAX: Final = 256
 HANDSHAKES_PER_ADDRESS_MAX: Final = 128
@@ -63,7 +63,7 @@ class Acceptor(ABC):
         self._loop = asyncio.get_running_loop()
         self._listening_sockets: list[socket.socket] = []
         self._tasks: set[asyncio.Task[None]] = set()
-        self._handshakes: dict[asyncio.Task[None], str] = {}
+        self._hosts_by_handshake_task: dict[asyncio.Task[None], str] = {}
         """The client's host for each handshake in progress, oldest first."""
         self._log_limit = LogRateLimiter(time.monotonic)
 
@@ -130,18 +130,20 @@ class Acceptor(ABC):
             self._evict_handshake_if_full(host)
             task = self._loop.create_task(self._run_handshake(accepted, host, port))
             self._tasks.add(task)
-            self._handshakes[task] = host
+            self._hosts_by_handshake_task[task] = host
             task.add_done_callback(partial(self._on_handshake_ended, accepted))
 
     def _evict_handshake_if_full(self, host: str) -> None:
         if self._is_at_handshake_limit(host):
-            oldest = oldest_of_busiest(self._handshakes)
+            oldest = oldest_client_of_busiest_address(self._hosts_by_handshake_task)
             oldest.cancel()
-            self.log_refusal(self._handshakes.pop(oldest), "too many handshakes are under way")
+            self.log_refusal(
+                self._hosts_by_handshake_task.pop(oldest), "too many handshakes are under way"
+            )
 
     def _on_handshake_ended(self, accepted: socket.socket, task: asyncio.Task[None]) -> None:
         self._tasks.discard(task)
-        self._handshakes.pop(task, None)
+        self._hosts_by_handshake_task.pop(task, None)
         accepted.close()
 
     async def _run_handshake(self, accepted: socket.socket, host: str, port: int) -> None:
@@ -151,7 +153,9 @@ class Acceptor(ABC):
                     if (header := await self._read_proxy_header(accepted, host)) is None:
                         return
                     host, port = header.client or (host, port)
-                    self._handshakes[cast("asyncio.Task[None]", asyncio.current_task())] = host
+                    self._hosts_by_handshake_task[
+                        cast("asyncio.Task[None]", asyncio.current_task())
+                    ] = host
                 await self._establish_connection(accepted, host, port, deadline)
         except TimeoutError:
             self.log_refusal(
@@ -212,7 +216,7 @@ class PeerAcceptor(Acceptor):
         It is called with this node's certificates, or with None if the connection uses clear text.
         """
         super().__init__(timeout_ms)
-        self._trust = trust
+        self._peer_trust = trust
         self._protocol_factory = protocol
 
     def log_refusal(self, host: str, reason: str) -> None:
@@ -220,18 +224,18 @@ class PeerAcceptor(Acceptor):
             _LOG.warning("peer_tls_refused", extra={"peer": host, "reason": reason})
 
     def _is_at_handshake_limit(self, host: str) -> bool:
-        hosts = list(self._handshakes.values())
+        hosts = list(self._hosts_by_handshake_task.values())
         return len(hosts) >= HANDSHAKES_MAX or hosts.count(host) >= HANDSHAKES_PER_ADDRESS_MAX
 
     async def _establish_connection(
         self, accepted: socket.socket, host: str, port: int, deadline: asyncio.Timeout
     ) -> None:
         del port, deadline  # A node's TLS handshake is never queued, so its deadline stays.
-        first = None if self._trust.tls is None else await self._peek(accepted)
+        first = None if self._peer_trust.tls is None else await self._peek(accepted)
         if first == b"":
             return  # a probe of the port
-        tls = self._trust.tls if first == TLS_HANDSHAKE_FIRST_BYTE else None
-        if tls is None and self._trust.is_tls_required:
+        tls = self._peer_trust.tls if first == TLS_HANDSHAKE_FIRST_BYTE else None
+        if tls is None and self._peer_trust.is_tls_required:
             self.log_refusal(host, "it speaks clear text, and peer.tls is required")
             return
         protocol = self._protocol_factory(tls)

@@ -66,7 +66,7 @@ class _LeanTlsTransport(asyncio.Transport):
         self._loop = asyncio.get_running_loop()
         self._socket = secured
         self._protocol = protocol
-        self._unsent = bytearray()
+        self._write_buffer = bytearray()
         self._unsent_bytes_max = RECORD_BYTES
         self._is_closing = self._is_writing_paused = False
         protocol.connection_made(self)
@@ -80,7 +80,7 @@ class _LeanTlsTransport(asyncio.Transport):
         self._unsent_bytes_max = high or RECORD_BYTES
 
     def get_write_buffer_size(self) -> int:
-        return len(self._unsent)
+        return len(self._write_buffer)
 
     def is_closing(self) -> bool:
         return self._is_closing
@@ -96,18 +96,18 @@ class _LeanTlsTransport(asyncio.Transport):
     def write(self, data: bytes | bytearray | memoryview) -> None:
         if self._is_closing:
             return
-        was_idle = not self._unsent
-        self._unsent += data
-        if was_idle and not self._send_unsent() and self._unsent:
+        was_idle = not self._write_buffer
+        self._write_buffer += data
+        if was_idle and not self._flush_write_buffer() and self._write_buffer:
             self._loop.add_writer(self._socket.fileno(), self._on_writable)
-        if len(self._unsent) > self._unsent_bytes_max and not self._is_writing_paused:
+        if len(self._write_buffer) > self._unsent_bytes_max and not self._is_writing_paused:
             self._is_writing_paused = True
             self._protocol.pause_writing()
 
     def close(self) -> None:
         self.pause_reading()
         self._is_closing = True
-        if not self._unsent and self._socket.fileno() >= 0:
+        if not self._write_buffer and self._socket.fileno() >= 0:
             with suppress(OSError):
                 self._socket.unwrap()  # This sends close_notify, and need not wait for the client's.
             self.abort()
@@ -115,7 +115,7 @@ class _LeanTlsTransport(asyncio.Transport):
     def abort(self) -> None:
         if (descriptor := self._socket.fileno()) >= 0:
             self._is_closing = True
-            self._unsent.clear()
+            self._write_buffer.clear()
             self._loop.remove_reader(descriptor)
             self._loop.remove_writer(descriptor)
             self._socket.close()
@@ -146,11 +146,11 @@ class _LeanTlsTransport(asyncio.Transport):
         if end is not None:
             end()
 
-    def _send_unsent(self) -> bool:
+    def _flush_write_buffer(self) -> bool:
         """Send as much as the socket takes, and return whether that was everything."""
         try:
-            while self._unsent:
-                del self._unsent[: self._socket.write(self._unsent)]
+            while self._write_buffer:
+                del self._write_buffer[: self._socket.write(self._write_buffer)]
         except ssl.SSLWantWriteError:
             return False
         except OSError:
@@ -159,7 +159,7 @@ class _LeanTlsTransport(asyncio.Transport):
         return True
 
     def _on_writable(self) -> None:
-        if self._send_unsent():
+        if self._flush_write_buffer():
             self._loop.remove_writer(self._socket.fileno())
             if self._is_closing:
                 self.close()

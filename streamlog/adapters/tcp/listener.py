@@ -28,7 +28,7 @@ from streamlog.adapters.grpc.server import split_address
 from streamlog.adapters.tcp.acceptor import TLS_HANDSHAKE_FIRST_BYTE, Acceptor
 from streamlog.adapters.tcp.keepalive import enable_keepalive
 from streamlog.adapters.tcp.lean_tls import accept_tls
-from streamlog.adapters.tcp.pool import LARGE_BEFORE_LOGIN_MAX, ConnectionPool
+from streamlog.adapters.tcp.pool import LARGE_BEFORE_LOGIN_MAX, ConnectionLimitPool
 from streamlog.adapters.tcp.streams import (
     ORDINARY_LOGIN_BYTES_MAX,
     LengthPrefixedStream,
@@ -40,7 +40,7 @@ from streamlog.model.settings.address import KAFKA, MQTT, ListenerConfig
 from streamlog.model.settings.listener_protocols import PROTOCOLS
 from streamlog.model.settings.node import NodeConfig
 from streamlog.model.settings.proxies import proxies_by_listener
-from streamlog.serving.turns import oldest_of_busiest
+from streamlog.serving.turns import oldest_client_of_busiest_address
 
 if TYPE_CHECKING:
     from streamlog.adapters.tcp.websocket import WebSocket
@@ -72,7 +72,7 @@ class TcpListener(Acceptor):
         listener: ListenerConfig,
         services: Sequence[Service],
         config: NodeConfig,
-        pool: ConnectionPool,
+        pool: ConnectionLimitPool,
         tls: Callable[[], ListenerTls],
     ) -> None:
         """Prepare the listener. `tls` is called at each handshake to get the current certificates."""
@@ -80,11 +80,11 @@ class TcpListener(Acceptor):
         super().__init__(config.handshake_timeout_ms, proxies)
         self._listener_config = listener
         self._services = services
-        self._tls = tls
+        self._get_current_tls = tls
         self._pool = pool
-        self._handshakes = pool.pending_handshakes
+        self._hosts_by_handshake_task = pool.pending_handshakes
         self._needs_login = config.authentication == "required"
-        self._per_address_max = config.open_connections_per_address or pool.size
+        self._connections_per_address_max = config.open_connections_per_address or pool.size
         self._keepalive_s = config.tcp_keepalive_ms // 1_000
         self._connections_by_host: Counter[str] = Counter()
         self._connection_tasks = TaskOwner(
@@ -117,12 +117,12 @@ class TcpListener(Acceptor):
 
     def _is_at_handshake_limit(self, host: str) -> bool:
         del host
-        return len(self._handshakes) >= self._pool.pending_handshakes_max
+        return len(self._hosts_by_handshake_task) >= self._pool.pending_handshakes_max
 
     async def _establish_connection(
         self, accepted: socket.socket, host: str, port: int, deadline: asyncio.Timeout
     ) -> None:
-        if not self._services or not self._has_room(host):
+        if not self._services or not self._may_accept_from_host(host):
             return
         if not self._protocol.has_tls:
             await self._open_stream(accepted, host, port, None)
@@ -136,7 +136,7 @@ class TcpListener(Acceptor):
         elif has_proxy_signature(first):
             self.log_refusal(host, _UNLISTED_PROXY_REASON)
         elif first:
-            self.log_refusal(host, f"it speaks clear text: {self._tls_advice()}")
+            self.log_refusal(host, f"it speaks clear text: {self._tls_required_advice()}")
 
     async def _open_with_tls(
         self, accepted: socket.socket, host: str, port: int, deadline: asyncio.Timeout
@@ -149,7 +149,7 @@ class TcpListener(Acceptor):
             deadline.reschedule(self._loop.time() + self._handshake_timeout_ms / 1_000)
             if accepted.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 1) != _TCP_ESTABLISHED:
                 raise ConnectionAbortedError
-            tls = self._tls()
+            tls = self._get_current_tls()
             await self._open_stream(
                 accepted,
                 host,
@@ -188,7 +188,7 @@ class TcpListener(Acceptor):
             if self._uses_small_buffers and not transport.is_closing():
                 transport.set_write_buffer_limits(MQTT_UNSENT_BYTES_MAX)
             # Other connections may have arrived meanwhile.
-            if (layer and not await layer.opened) or not self._has_room(host):
+            if (layer and not await layer.opened) or not self._may_accept_from_host(host):
                 return
             undo.pop_all()
         (service,) = self._services
@@ -196,46 +196,46 @@ class TcpListener(Acceptor):
         stream.call = IncomingCall(
             f"/{service.name}/{method}", principal, self._listener_config.name, peer
         )
-        stream.user_shares = self._pool.user_shares
+        stream.user_shares = self._pool.user_connection_limit
         task = self._connection_tasks.start(stream.serve(handler), peer)
         assert task is not None  # `close` ends the handshakes first.
         self._connections_by_host[host] += 1
         self._pool.open_by_listener[self._listener_config.name] += 1
         task.add_done_callback(partial(self._on_connection_ended, transport, stream, host))
         if self._needs_login and stream.received_bytes > ORDINARY_LOGIN_BYTES_MAX:
-            self._track_large_before_login(host, stream)
+            self._track_oversized_login(host, stream)
         elif self._needs_login:
-            stream.on_large_before_login = partial(self._track_large_before_login, host)
+            stream.on_oversized_login = partial(self._track_oversized_login, host)
 
-    def _track_large_before_login(self, host: str, stream: SocketStream) -> None:
+    def _track_oversized_login(self, host: str, stream: SocketStream) -> None:
         """Track a connection that has sent unusually many bytes before logging in.
 
         If there are too many such connections, close one. This bounds the memory of the many connections
         that may be waiting for a password check.
         """
         pool = self._pool
-        if len(pool.large_before_login) >= LARGE_BEFORE_LOGIN_MAX:
-            pool.large_before_login = {
-                each: at for each, at in pool.large_before_login.items() if not each.user
+        if len(pool.oversized_logins) >= LARGE_BEFORE_LOGIN_MAX:
+            pool.oversized_logins = {
+                each: at for each, at in pool.oversized_logins.items() if not each.user
             }
-        if len(pool.large_before_login) >= LARGE_BEFORE_LOGIN_MAX:
-            oldest = oldest_of_busiest(pool.large_before_login)
-            self.log_refusal(pool.large_before_login.pop(oldest), "too many bytes before a login")
+        if len(pool.oversized_logins) >= LARGE_BEFORE_LOGIN_MAX:
+            oldest = oldest_client_of_busiest_address(pool.oversized_logins)
+            self.log_refusal(pool.oversized_logins.pop(oldest), "too many bytes before a login")
             oldest.abort()
-        pool.large_before_login[stream] = host
+        pool.oversized_logins[stream] = host
 
-    def _tls_advice(self) -> str:
+    def _tls_required_advice(self) -> str:
         if self._listener_config.api == KAFKA:
             return "security.protocol must be SASL_SSL or SSL"
         return f"its URL must begin with {self._protocol.scheme}://"
 
-    def _has_room(self, host: str) -> bool:
+    def _may_accept_from_host(self, host: str) -> bool:
         if not self._pool.has_room(self._listener_config.name):
             self.log_refusal(
                 host,
                 f"the listeners have used up their {self._pool.size} connections (open.connections)",
             )
-        elif (count := self._connections_by_host[host]) >= self._per_address_max:
+        elif (count := self._connections_by_host[host]) >= self._connections_per_address_max:
             self.log_refusal(host, f"it has {count} connections (open.connections.per.address)")
         else:
             return True
@@ -244,8 +244,8 @@ class TcpListener(Acceptor):
     def _on_connection_ended(
         self, transport: asyncio.Transport, stream: SocketStream, host: str, _: object
     ) -> None:
-        stream.on_large_before_login = None
-        self._pool.large_before_login.pop(stream, None)
+        stream.on_oversized_login = None
+        self._pool.oversized_logins.pop(stream, None)
         self._pool.open_by_listener[self._listener_config.name] -= 1
         transport.abort()
         self._connections_by_host[host] -= 1

@@ -43,7 +43,7 @@ class ListenerUsage(NamedTuple):
     limit: int
 
 
-class ConnectionPool:
+class ConnectionLimitPool:
     """Holds the limits on connections and handshakes that all TCP listeners of a node share."""
 
     def __init__(self, config: NodeConfig, connections_max: int) -> None:
@@ -58,10 +58,10 @@ class ConnectionPool:
         self._reserved_per_listener = self.size // (
             RESERVE_DIVISOR * max(1, len(self.open_by_listener))
         )
-        self.user_shares = SharedLimit(limit_for_hard_maximum(self.size))
+        self.user_connection_limit = SharedLimit(limit_for_hard_maximum(self.size))
         self.pending_handshakes: dict[asyncio.Task[None], str] = {}
         """The client's host for each socket whose handshake has not ended, oldest first."""
-        self.large_before_login: dict[SocketStream, str] = {}
+        self.oversized_logins: dict[SocketStream, str] = {}
         """The client's host for each connection that has sent much without a login, oldest first."""
         self.tls_handshake_slots = PerAddressSemaphore(
             TLS_HANDSHAKES_MAX, TLS_HANDSHAKES_PER_ADDRESS_MAX
@@ -70,7 +70,7 @@ class ConnectionPool:
 
     def has_room(self, listener: str) -> bool:
         """Return whether the listener may have one more connection."""
-        return self.open_by_listener[listener] < self._limit_of(listener)
+        return self.open_by_listener[listener] < self._connection_limit_of(listener)
 
     def busiest_listener_usage(self) -> ListenerUsage:
         """Return the usage of the listener that has the most connections."""
@@ -78,9 +78,9 @@ class ConnectionPool:
             name := max(self.open_by_listener, key=self.open_by_listener.__getitem__, default=None)
         ) is None:
             return ListenerUsage(connections=0, limit=1)
-        return ListenerUsage(self.open_by_listener[name], max(1, self._limit_of(name)))
+        return ListenerUsage(self.open_by_listener[name], max(1, self._connection_limit_of(name)))
 
-    def _limit_of(self, listener: str) -> int:
+    def _connection_limit_of(self, listener: str) -> int:
         others = (
             max(count, self._reserved_per_listener)
             for name, count in self.open_by_listener.items()

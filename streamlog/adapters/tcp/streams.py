@@ -43,7 +43,7 @@ class SocketStream(asyncio.Protocol):
         "call",
         "is_closed",
         "is_paused",
-        "on_large_before_login",
+        "on_oversized_login",
         "on_proxy_header",
         "on_writable",
         "received_bytes",
@@ -71,7 +71,7 @@ class SocketStream(asyncio.Protocol):
         self.on_writable: Callable[[], None] | None = None
         self.on_proxy_header: Callable[[], None] | None = None
         """A callback for input that begins with a PROXY header, which also ends the connection."""
-        self.on_large_before_login: Callable[[SocketStream], None] | None = None
+        self.on_oversized_login: Callable[[SocketStream], None] | None = None
         """A callback that runs once if over ORDINARY_LOGIN_BYTES_MAX arrive before the client logs in."""
         self._handler_timeout: asyncio.Timeout | None = None
 
@@ -111,7 +111,7 @@ class SocketStream(asyncio.Protocol):
             return True
         if self.user_shares.may_take(user):
             self.user = user
-            self.on_large_before_login = None
+            self.on_oversized_login = None
             self.user_shares.take(user)
         return bool(self.user)
 
@@ -157,12 +157,9 @@ class SocketStream(asyncio.Protocol):
                 return
         self.buffer += data
         self.received_bytes += len(data)
-        if (
-            self.on_large_before_login is not None
-            and self.received_bytes > ORDINARY_LOGIN_BYTES_MAX
-        ):
-            on_large = self.on_large_before_login
-            self.on_large_before_login = None
+        if self.on_oversized_login is not None and self.received_bytes > ORDINARY_LOGIN_BYTES_MAX:
+            on_large = self.on_oversized_login
+            self.on_oversized_login = None
             on_large(self)
         if len(self.buffer) >= self._wanted_bytes:
             self._data_arrived.notify()

@@ -37,7 +37,7 @@ class WebSocket(asyncio.Protocol, asyncio.Transport):
         `refused` is called with the reason if the client is refused or violates the protocol.
         """
         self._stream = stream
-        self._upgrades = upgrades
+        self._upgrader = upgrades
         self._log_refusal = refused
         self._loop = asyncio.get_running_loop()
         self.opened: asyncio.Future[bool] = self._loop.create_future()
@@ -76,11 +76,11 @@ class WebSocket(asyncio.Protocol, asyncio.Transport):
     def connection_lost(self, exc: Exception | None) -> None:
         self._is_connection_lost = True
         if not self._has_undecoded_frames:  # Otherwise the stream first gets what has arrived.
-            self._end_stream()
+            self._end_inner_protocol()
 
     def write(self, data: bytes | bytearray | memoryview) -> None:
         message: Event = BytesMessage(payload := bytes(data))
-        if self._upgrades.rules.allows_text_messages:
+        if self._upgrader.rules.allows_text_messages:
             with suppress(UnicodeDecodeError):
                 message = TextMessage(payload.decode())
         self._send_event(message)
@@ -107,7 +107,7 @@ class WebSocket(asyncio.Protocol, asyncio.Transport):
 
     def _handle_upgrade_request(self, request: bytearray) -> None:
         try:
-            response = self._upgrades.handle_request(request)
+            response = self._upgrader.handle_request(request)
         except UpgradeRefused as refusal:
             self._log_refusal(str(refusal))
             self._socket.write(refusal.response)
@@ -130,14 +130,14 @@ class WebSocket(asyncio.Protocol, asyncio.Transport):
         if self._has_undecoded_frames:
             self._loop.call_soon(self._decode_frames)
         elif self._is_connection_lost:
-            self._end_stream()
+            self._end_inner_protocol()
         self._pause_or_resume_reading()
 
     def _handle_event(self, event: Event) -> None:
         match event:
             case BytesMessage():
                 self._stream.data_received(bytes(event.data))
-            case TextMessage() if self._upgrades.rules.allows_text_messages:
+            case TextMessage() if self._upgrader.rules.allows_text_messages:
                 self._stream.data_received(event.data.encode())
             case TextMessage():
                 self._close_for_invalid_frame(
@@ -152,7 +152,7 @@ class WebSocket(asyncio.Protocol, asyncio.Transport):
                 )  # This is how wsproto reports a fault.
             case CloseConnection():
                 self._send_close_frame(event.response())
-                self._end_stream()
+                self._end_inner_protocol()
 
     def _answer_ping(self) -> None:
         if self._unanswered_ping is not None and self._is_writable:
@@ -173,14 +173,14 @@ class WebSocket(asyncio.Protocol, asyncio.Transport):
     def _close_for_invalid_frame(self, code: int, why: str) -> None:
         self._log_refusal(f"it sent an invalid WebSocket frame: {why}")
         self._send_close_frame(CloseConnection(code, why))
-        self._end_stream()
+        self._end_inner_protocol()
 
     def _send_close_frame(self, event: CloseConnection) -> None:
         if not self.is_closing():
             self._send_event(event)
             self._socket.close()
 
-    def _end_stream(self) -> None:
+    def _end_inner_protocol(self) -> None:
         """Tell the inner protocol that the connection has ended, even if output is still unsent."""
         if not self._has_ended:
             self._has_ended = True

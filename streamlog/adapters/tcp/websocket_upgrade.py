@@ -24,7 +24,7 @@ from wsproto import ConnectionType, WSConnection
 from wsproto.events import AcceptConnection, Request
 from wsproto.utilities import RemoteProtocolError
 
-from streamlog.model.hosts import is_known_host, is_loopback
+from streamlog.model.hosts import is_allowed_host_header, is_loopback
 from streamlog.model.settings.address import ListenerConfig, host_of
 from streamlog.model.settings.listener_protocols import PROTOCOLS
 from streamlog.model.settings.node import NodeConfig
@@ -57,10 +57,10 @@ class WebSocketUpgrader:
         self.rules = protocol.websocket
         listed = config.websocket_origins.split(",")
         self._allows_any_origin = ANY_ORIGIN in listed
-        self._origins = set(map(parse_origin, listed))
+        self._allowed_origins = set(map(parse_origin, listed))
         self._host = host_of(listener.advertised or listener.bind).lower()
         self._has_tls_or_logins = protocol.has_tls or config.authentication == "required"
-        self._advice = (
+        self._how_to_connect_text = (
             f"This port serves {protocol.api.clients_label} on WebSocket. Connect to"
             f" {protocol.url('HOST:PORT')} with the subprotocol {self.rules.subprotocols[0]}."
         )
@@ -71,7 +71,9 @@ class WebSocketUpgrader:
         Return None if the request is still incomplete. Raises UpgradeRefused.
         """
         if not received[:1].isupper():
-            raise UpgradeRefused(HTTPStatus.BAD_REQUEST, f"The request is not HTTP. {self._advice}")
+            raise UpgradeRefused(
+                HTTPStatus.BAD_REQUEST, f"The request is not HTTP. {self._how_to_connect_text}"
+            )
         if (end := received.find(_HEADERS_END, 0, REQUEST_BYTES_MAX)) < 0:
             if len(received) < REQUEST_BYTES_MAX:
                 return None
@@ -82,7 +84,9 @@ class WebSocketUpgrader:
             handshake.receive_data(bytes(received[: end + len(_HEADERS_END)]))
         except (RemoteProtocolError, UnicodeError) as error:
             why = str(error) if isinstance(error, RemoteProtocolError) else "A header is not valid"
-            raise UpgradeRefused(HTTPStatus.UPGRADE_REQUIRED, f"{why}. {self._advice}") from None
+            raise UpgradeRefused(
+                HTTPStatus.UPGRADE_REQUIRED, f"{why}. {self._how_to_connect_text}"
+            ) from None
         del received[: end + len(_HEADERS_END)]
         request = next(handshake.events())
         assert isinstance(request, Request)
@@ -92,7 +96,9 @@ class WebSocketUpgrader:
     def _choose_subprotocol(self, offered: list[str]) -> str | None:
         chosen = next((each for each in self.rules.subprotocols if each in offered), None)
         if offered and chosen is None:
-            why = f"The subprotocol {offered[0][:40]!r} is not supported. {self._advice}"
+            why = (
+                f"The subprotocol {offered[0][:40]!r} is not supported. {self._how_to_connect_text}"
+            )
             raise UpgradeRefused(HTTPStatus.BAD_REQUEST, why)
         return chosen
 
@@ -111,8 +117,8 @@ class WebSocketUpgrader:
             return True
         if origin is None:
             return False
-        if origin in self._origins:
+        if origin in self._allowed_origins:
             return True
         target = parse_origin(f"{self._protocol.scheme}://{host}")
         is_own = target is not None and (origin.host, origin.port) == (target.host, target.port)
-        return is_own and (self._has_tls_or_logins or is_known_host(host, (self._host,)))
+        return is_own and (self._has_tls_or_logins or is_allowed_host_header(host, (self._host,)))

@@ -31,10 +31,14 @@ def hosts_no_longer_covered(config: NodeConfig, current: ServerTls, new: ServerT
         each for each in config.client_listeners if each.protocol not in CLEAR_TEXT_PROTOCOLS
     )
     hosts = sorted({host_of(each.advertised) for each in listeners})
-    return [host for host in hosts if _is_valid_for(current, host) and not _is_valid_for(new, host)]
+    return [
+        host
+        for host in hosts
+        if _is_valid_for_host(current, host) and not _is_valid_for_host(new, host)
+    ]
 
 
-def _is_valid_for(tls: ServerTls, host: str) -> bool:
+def _is_valid_for_host(tls: ServerTls, host: str) -> bool:
     """Return whether the certificate is valid for this host.
 
     The check is a handshake in memory, so that wildcards and IP addresses match as they do for clients.

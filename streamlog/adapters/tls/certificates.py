@@ -138,7 +138,7 @@ class NodeCertificates:
         self._last_logged.clear()
         self._reload_requested.set()
 
-    async def keep_current(self, on_reloaded: Callable[[], None]) -> None:
+    async def reload_forever(self, on_reloaded: Callable[[], None]) -> None:
         """Reload periodically until cancelled, and call `on_reloaded` after each reload."""
         while True:
             self._reload_requested.clear()
@@ -151,13 +151,15 @@ class NodeCertificates:
     async def reload(self) -> None:
         """Reread the certificates for nodes and for clients. Keep the old ones if the new are invalid."""
         if self.peer is not None:
-            self.peer = await self._reload_set("peer.cert.file", self.peer, _load_own_peer_tls)
+            self.peer = await self._reload_certificate_files(
+                "peer.cert.file", self.peer, _load_own_peer_tls
+            )
         if self.listener is not None:
-            self.listener = await self._reload_set(
-                "tls.cert.file", self.listener, self._load_next_listener_tls
+            self.listener = await self._reload_certificate_files(
+                "tls.cert.file", self.listener, self._reload_listener_tls
             )
 
-    def _load_next_listener_tls(self, config: NodeConfig) -> ListenerTls:
+    def _reload_listener_tls(self, config: NodeConfig) -> ListenerTls:
         """Reload the certificate that is presented to clients. This blocks.
 
         Raises StreamlogError if it no longer covers an advertised host that the current one covers.
@@ -172,7 +174,9 @@ class NodeCertificates:
             raise unusable_file_error("tls.cert.file", config.tls_cert_file, why)
         return found
 
-    async def _reload_set(self, key: str, current: Tls, load: Callable[[NodeConfig], Tls]) -> Tls:
+    async def _reload_certificate_files(
+        self, key: str, current: Tls, load: Callable[[NodeConfig], Tls]
+    ) -> Tls:
         """Reload a certificate with its key and CAs, and log what has changed.
 
         If the files are unusable, return `current`.
@@ -209,17 +213,17 @@ def node_id_in_uris(uris: Iterable[str]) -> int | None:
 
 def load_listener_tls(config: NodeConfig) -> ListenerTls:
     """Load the files of the tls.* settings, which blocks. Raises StreamlogError(INVALID_CONFIG)."""
-    from streamlog.adapters.tls.grpc_certificates import authority_problem, chain_problem
+    from streamlog.adapters.tls.grpc_certificates import find_ca_key_problem, find_chain_problem
 
     files = _CertificateFiles(
         _LISTENER_FILE_SETTINGS, config.tls_cert_file, config.tls_key_file, config.tls_ca_file
     )
-    if problem := chain_problem(files.chain, files.cas):
+    if problem := find_chain_problem(files.chain, files.ca_certificates):
         raise files.unusable_error(problem)
     server = files.build_tested_server_context()
     client_cas = _read_certificates("tls.client.ca.file", config.tls_client_ca_file)
     if any(each.protocol == GRPC_MTLS for each in config.client_listeners):
-        for problem in filter(None, map(authority_problem, client_cas)):
+        for problem in filter(None, map(find_ca_key_problem, client_cas)):
             raise unusable_file_error("tls.client.ca.file", config.tls_client_ca_file, problem)
     mutual = files.build_context(ssl.PROTOCOL_TLS_SERVER, client_cas)
     mutual.verify_mode = ssl.CERT_REQUIRED
@@ -228,7 +232,7 @@ def load_listener_tls(config: NodeConfig) -> ListenerTls:
     return ListenerTls(*files.key_pair_fields(), _to_pem(client_cas), server, mutual)
 
 
-def load_https(
+def load_https_certificate(
     cert_file: str, key_file: str, *, for_grpc: bool = False
 ) -> tuple[KeyPair, ssl.SSLContext]:
     """Read the certificate of the console or a gateway, and return it with a server's context.
@@ -237,9 +241,9 @@ def load_https(
     """
     files = _CertificateFiles(_HTTPS_FILE_OPTIONS, cert_file, key_file, "")
     if for_grpc:
-        from streamlog.adapters.tls.grpc_certificates import chain_problem
+        from streamlog.adapters.tls.grpc_certificates import find_chain_problem
 
-        if problem := chain_problem(files.chain, files.cas):
+        if problem := find_chain_problem(files.chain, files.ca_certificates):
             raise files.unusable_error(problem)
     return KeyPair(*files.key_pair_fields()), files.build_tested_server_context()
 
@@ -332,11 +336,11 @@ class _CertificateFiles:
         self._ca_file = ca_file
         self.chain = _read_certificates(self._cert_setting, cert_file)
         self._key = read_secret_file(key_setting, key_file)
-        self.cas = _read_certificates(ca_setting, ca_file)
+        self.ca_certificates = _read_certificates(ca_setting, ca_file)
         if b"PRIVATE KEY-----" not in self._key or b"ENCRYPTED" in self._key:
             why = "is not a private key in PEM without a passphrase; `openssl pkey` converts one"
             raise unusable_file_error(key_setting, key_file, why)
-        begins_ms, ends_ms = _validity_ms(self.chain[0])
+        begins_ms, ends_ms = _validity_period_ms(self.chain[0])
         if time.time() * 1_000 > ends_ms:
             raise self.unusable_error(
                 f"expired at {_iso_time(ends_ms)}: `streamlog certs renew` renews it"
@@ -356,15 +360,25 @@ class _CertificateFiles:
 
     def key_pair_fields(self) -> tuple[bytes, bytes, bytes, int, int]:
         """Return the arguments for a `KeyPair`: the chain, key, CAs, expiry time and renewal time."""
-        spans = [_validity_ms(each) for each in self.chain]
-        if roots := [_validity_ms(ca) for ca in self.cas if ca.subject == self.chain[-1].issuer]:
+        spans = [_validity_period_ms(each) for each in self.chain]
+        if roots := [
+            _validity_period_ms(ca)
+            for ca in self.ca_certificates
+            if ca.subject == self.chain[-1].issuer
+        ]:
             spans.append(max(roots, key=lambda span: span[1]))
         begins_ms, ends_ms = min(spans, key=lambda span: span[1])
         ahead_ms = min(RENEW_BEFORE_MS, (ends_ms - begins_ms) // RENEW_LIFETIME_DIVISOR)
-        return _to_pem(self.chain), self._key, _to_pem(self.cas), ends_ms, ends_ms - ahead_ms
+        return (
+            _to_pem(self.chain),
+            self._key,
+            _to_pem(self.ca_certificates),
+            ends_ms,
+            ends_ms - ahead_ms,
+        )
 
     def build_context(self, side: int, cas: list[x509.Certificate] | None = None) -> ssl.SSLContext:
-        cas = self.cas if cas is None else cas
+        cas = self.ca_certificates if cas is None else cas
         context = ssl.SSLContext(side)
         context.check_hostname = False
         context.verify_flags |= (
@@ -388,7 +402,7 @@ class _CertificateFiles:
         server = self.build_context(ssl.PROTOCOL_TLS_SERVER)
         # Without CAs the trial trusts the certificate itself, which still checks its usages.
         self.try_handshake(
-            server, self.build_context(ssl.PROTOCOL_TLS_CLIENT, self.cas or self.chain)
+            server, self.build_context(ssl.PROTOCOL_TLS_CLIENT, self.ca_certificates or self.chain)
         )
         return server
 
@@ -415,7 +429,11 @@ def _read_certificates(key: str, path: str) -> list[x509.Certificate]:
     try:
         found = x509.load_pem_x509_certificates(content)
         for each in found:
-            _ = each.subject, each.issuer, _validity_ms(each)  # they are parsed when first used
+            _ = (
+                each.subject,
+                each.issuer,
+                _validity_period_ms(each),
+            )  # they are parsed when first used
     except (ValueError, TypeError, KeyError, x509.InvalidVersion) as error:
         swapped = ": it holds a key; are the two swapped?" if b"PRIVATE KEY" in content else ""
         raise unusable_file_error(key, path, f"is not a certificate in PEM{swapped}") from error
@@ -443,7 +461,7 @@ def _to_pem(certificates: Iterable[x509.Certificate]) -> bytes:
     return b"".join(each.public_bytes(Encoding.PEM) for each in certificates)
 
 
-def _validity_ms(certificate: x509.Certificate) -> tuple[int, int]:
+def _validity_period_ms(certificate: x509.Certificate) -> tuple[int, int]:
     begins = certificate.not_valid_before_utc
     ends = certificate.not_valid_after_utc
     return int(begins.timestamp()) * 1_000, int(ends.timestamp()) * 1_000

@@ -14,9 +14,9 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from streamlog.model import key_types
 
 
-def chain_problem(chain: Sequence[x509.Certificate], cas: Sequence[x509.Certificate]) -> str:
+def find_chain_problem(chain: Sequence[x509.Certificate], cas: Sequence[x509.Certificate]) -> str:
     """Return why gRPC would refuse a certificate, its intermediates or their CAs, or else ""."""
-    if problem := key_types.endpoint_key_problem(_to_der(chain[0])):
+    if problem := key_types.why_tls_key_is_unsupported(_to_der(chain[0])):
         return problem
     with suppress(
         x509.ExtensionNotFound, x509.DuplicateExtension, x509.UnsupportedGeneralNameType, ValueError
@@ -25,7 +25,7 @@ def chain_problem(chain: Sequence[x509.Certificate], cas: Sequence[x509.Certific
             return "lacks the key usage digitalSignature, which the TLS library of gRPC requires"
     issuer_names = {each.issuer for each in chain}
     for issuer in (*chain[1:], *cas):
-        if issuer.subject in issuer_names and (problem := authority_problem(issuer)):
+        if issuer.subject in issuer_names and (problem := find_ca_key_problem(issuer)):
             return problem
     for each in chain:
         # Nobody verifies the signature of a root.
@@ -37,7 +37,7 @@ def chain_problem(chain: Sequence[x509.Certificate], cas: Sequence[x509.Certific
     return ""
 
 
-def authority_problem(ca: x509.Certificate) -> str:
+def find_ca_key_problem(ca: x509.Certificate) -> str:
     """Return why gRPC would refuse the key of a CA, or else ""."""
     if (found := key_types.key_type(_to_der(ca))) in key_types.ISSUER_KEY_TYPES:
         return ""

@@ -15,7 +15,7 @@ from streamlog.model.access.entries import (
     Acl,
     Operation,
     ResourceType,
-    principal_of,
+    normalize_principal,
 )
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.messaging.entities import (
@@ -208,7 +208,7 @@ class AclOptions(ResourceOptions):
             raise CommandFailed(
                 "name an operation: --operation, --producer or --consumer", EXIT_USAGE
             )
-        who = principal_of(principal)
+        who = normalize_principal(principal)
         acls = [
             Acl(who, operation, kind, name, self.prefix and name != ANY, deny)
             for kind, name in resources

@@ -14,14 +14,19 @@ from streamlog.cli.access.acl_options import (
     Resource,
     ResourceOptions,
 )
-from streamlog.cli.access.changes import ForceFlag, apply_access_change, fixed_alteration
+from streamlog.cli.access.changes import ForceFlag, apply_access_change, make_access_alteration
 from streamlog.cli.access.rows import access_entry_row, entries_of_type
 from streamlog.cli.command import CliCommand, CommandGroup
 from streamlog.cli.options import DryRunFlag
 from streamlog.cli.output import OutputFormat, OutputOption, print_note, print_rows
 from streamlog.cli.target import TargetCluster
-from streamlog.model.access.entries import ANY, Acl, ResourceType, principal_of
-from streamlog.model.access.topic_filters import USER_PLACEHOLDER, acl_warnings, levels_of, overlaps
+from streamlog.model.access.entries import ANY, Acl, ResourceType, normalize_principal
+from streamlog.model.access.topic_filters import (
+    USER_PLACEHOLDER,
+    acl_warnings,
+    filters_overlap,
+    split_vhost_and_levels,
+)
 from streamlog.model.internal_topics import is_internal
 from streamlog.model.messaging.entities import entity_name
 from streamlog.model.messaging.names import DEFAULT_VHOST, TOPIC_EXCHANGE
@@ -108,7 +113,9 @@ def delete_acls(
     ACL may still allow the same operation, which 'streamlog access check' shows.
     """
     acls = options.to_acls(principal, deny=deny)
-    apply_access_change(target, fixed_alteration(remove=acls, force=force), output, dry_run=dry_run)
+    apply_access_change(
+        target, make_access_alteration(remove=acls, force=force), output, dry_run=dry_run
+    )
 
 
 async def list_acls(
@@ -126,7 +133,7 @@ async def list_acls(
     rows = [
         access_entry_row(acl)
         for acl in entries_of_type(Acl, await admin.describe_access())
-        if principal is None or acl.principal == principal_of(principal)
+        if principal is None or acl.principal == normalize_principal(principal)
         if not resources or any(_applies_to_resource(acl, resource) for resource in resources)
     ]
     print_rows(rows, output, none="no such ACLs; 'streamlog acl allow' adds one")
@@ -136,10 +143,12 @@ def _applies_to_resource(acl: Acl, resource: Resource) -> bool:
     """Return whether an ACL covers a resource. An MQTT filter is also covered by ACLs of its exchange."""
     kind, name = resource
     if kind is ResourceType.MQTT_TOPIC and name != ANY:
-        wanted_levels = levels_of(name.replace(USER_PLACEHOLDER, "+"))
+        wanted_levels = split_vhost_and_levels(name.replace(USER_PLACEHOLDER, "+"))
         if acl.resource_type is kind:
-            acl_levels = levels_of(acl.name.replace(USER_PLACEHOLDER, "+"), prefixed=acl.prefixed)
-            return overlaps(acl_levels, wanted_levels)
+            acl_levels = split_vhost_and_levels(
+                acl.name.replace(USER_PLACEHOLDER, "+"), prefixed=acl.prefixed
+            )
+            return filters_overlap(acl_levels, wanted_levels)
         kind = ResourceType.EXCHANGE
         name = f"{wanted_levels[0]}/{TOPIC_EXCHANGE}"
     fits = name.startswith(acl.name) if acl.prefixed else acl.name in (name, ANY)

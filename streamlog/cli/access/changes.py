@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from streamlog.cli.access.new_secret import NewSecret
+from streamlog.cli.access.new_secret import GeneratedSecret
 from streamlog.cli.access.rows import ENTRY_KIND_NAMES, access_entry_row
 from streamlog.cli.confirm import confirm
 from streamlog.cli.output import OutputFormat, echo, print_result
@@ -29,7 +29,7 @@ ForceFlag = Annotated[
 ]
 
 
-def fixed_alteration(
+def make_access_alteration(
     *, put: Sequence[AccessEntry] = (), remove: Sequence[AccessEntry] = (), force: bool = False
 ) -> AccessAlteration:
     """Return a function that calls `Admin.alter_access` to add `put` and to remove `remove`."""
@@ -45,7 +45,7 @@ def apply_access_change(
     *,
     dry_run: bool,
     yes: bool = True,
-    secret: NewSecret | None = None,
+    secret: GeneratedSecret | None = None,
 ) -> None:
     """Apply a change to users, API keys, roles, ACLs or quotas, and print the result.
 
@@ -59,7 +59,9 @@ def apply_access_change(
             if dry_run:
                 return await alter(admin, True)
             if not yes:
-                echo("\n".join(_change_lines(await alter(admin, True), done=False)), err=True)
+                echo(
+                    "\n".join(_format_change_lines(await alter(admin, True), done=False)), err=True
+                )
                 await confirm(f"apply these changes at {target.bootstrap}?", yes=False)
             try:
                 with secret.preserve_on_failure() if secret else nullcontext():
@@ -82,7 +84,7 @@ def apply_access_change(
 def _print_change(
     access_change: AccessChange, secret: dict[str, str], dry_run: bool, output: OutputFormat
 ) -> None:
-    lines = _change_lines(access_change, done=not dry_run)
+    lines = _format_change_lines(access_change, done=not dry_run)
     lines += [f"{name.replace('_', ' ')}: {value}" for name, value in secret.items()]
     content = {
         "added": _entry_rows(access_change.added),
@@ -92,10 +94,10 @@ def _print_change(
         **secret,
     }
     print_result("\n".join(lines), content, output)
-    warn_of_unconfirmed(access_change)
+    warn_of_unconfirmed_nodes(access_change)
 
 
-def warn_of_unconfirmed(access_change: AccessChange) -> None:
+def warn_of_unconfirmed_nodes(access_change: AccessChange) -> None:
     """Warn about each node that has not confirmed an access change, and may still use the old rules."""
     for node in access_change.unconfirmed_node_ids:
         echo(
@@ -110,7 +112,7 @@ def _entry_rows(entries: Sequence[AccessEntry]) -> list[dict[str, Any]]:
     return [{"kind": ENTRY_KIND_NAMES[type(entry)], **access_entry_row(entry)} for entry in entries]
 
 
-def _change_lines(access_change: AccessChange, *, done: bool) -> list[str]:
+def _format_change_lines(access_change: AccessChange, *, done: bool) -> list[str]:
     """Return one line of text for each added, removed or changed entry. `done` is False in a preview."""
     added, removed = (
         dict.fromkeys(map(str, each)) for each in (access_change.added, access_change.removed)

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated, Final
 import typer
 
 from streamlog.cli.access.acl_options import ResourceOptions
-from streamlog.cli.access.rows import access_entry_row, names_cell
+from streamlog.cli.access.rows import access_entry_row, name_list_cell
 from streamlog.cli.command import CliCommand, CommandGroup
 from streamlog.cli.output import (
     Cell,
@@ -87,7 +87,7 @@ async def check_access(
 async def whoami(admin: Admin, output: OutputOption = OutputFormat.TABLE) -> None:
     """Show the identity that you are logged in with."""
     identity = await admin.who_am_i()
-    row = {**asdict(identity), "roles": names_cell(list(identity.roles))}
+    row = {**asdict(identity), "roles": name_list_cell(list(identity.roles))}
     print_result(format_table([row]), row, output)
 
 

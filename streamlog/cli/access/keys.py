@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from streamlog.cli.access.changes import apply_access_change, fixed_alteration
-from streamlog.cli.access.new_secret import NewSecret, SaveToOption
+from streamlog.cli.access.changes import apply_access_change, make_access_alteration
+from streamlog.cli.access.new_secret import GeneratedSecret, SaveToOption
 from streamlog.cli.access.rows import access_entry_row, entries_of_type
 from streamlog.cli.access.users import UserArgument
 from streamlog.cli.command import CliCommand, CommandGroup
@@ -72,10 +72,10 @@ def create_key(
     key = replace(key, expires_at_ms=until_ms, description=description, shared_access=shared_access)
     apply_access_change(
         target,
-        fixed_alteration(put=[key]),
+        make_access_alteration(put=[key]),
         output,
         dry_run=dry_run,
-        secret=NewSecret("token", token, save_to),
+        secret=GeneratedSecret("token", token, save_to),
     )
     if shared_access and not dry_run:
         login = f"SharedAccessKeyName={key.key_id};SharedAccessKey=TOKEN"
@@ -112,7 +112,11 @@ def delete_keys(
             "a key id has 16 hexadecimal digits; it is the ID in slk_ID_SECRET", EXIT_USAGE
         )
     apply_access_change(
-        target, fixed_alteration(remove=list(map(ApiKey, ids))), output, dry_run=dry_run, yes=yes
+        target,
+        make_access_alteration(remove=list(map(ApiKey, ids))),
+        output,
+        dry_run=dry_run,
+        yes=yes,
     )
 
 

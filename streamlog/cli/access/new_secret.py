@@ -26,7 +26,7 @@ SaveToOption = Annotated[
 
 
 @dataclass(frozen=True, slots=True)
-class NewSecret:
+class GeneratedSecret:
     """A generated password or API key, and the `--save-to` file for it, if there is one.
 
     The constructor raises CommandFailed if that file already exists.

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
-from streamlog.cli.access.changes import apply_access_change, fixed_alteration
+from streamlog.cli.access.changes import apply_access_change, make_access_alteration
 from streamlog.cli.access.rows import access_entry_row, entries_of_type
 from streamlog.cli.command import CliCommand, CommandGroup
 from streamlog.cli.options import RATE_MAX, DryRunFlag, number_option
@@ -91,7 +91,9 @@ def delete_quota(
     output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Delete a user's quota, so that the quota of '*' applies."""
-    apply_access_change(target, fixed_alteration(remove=[Quota(name)]), output, dry_run=dry_run)
+    apply_access_change(
+        target, make_access_alteration(remove=[Quota(name)]), output, dry_run=dry_run
+    )
 
 
 COMMANDS = CommandGroup(

@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from streamlog.cli.access.changes import ForceFlag, apply_access_change, fixed_alteration
-from streamlog.cli.access.rows import entries_of_type, names_cell
+from streamlog.cli.access.changes import ForceFlag, apply_access_change, make_access_alteration
+from streamlog.cli.access.rows import entries_of_type, name_list_cell
 from streamlog.cli.command import CliCommand, CommandGroup
 from streamlog.cli.names import unknown_name_hint
 from streamlog.cli.options import DryRunFlag, YesFlag
@@ -46,7 +46,9 @@ async def list_roles(admin: Admin, output: OutputOption = OutputFormat.TABLE) ->
         {
             "role": role,
             "acls": len(entries_of_type(Acl, entries)),
-            "members": names_cell([member.user for member in entries_of_type(RoleMember, entries)]),
+            "members": name_list_cell(
+                [member.user for member in entries_of_type(RoleMember, entries)]
+            ),
         }
         for role, entries in sorted((await _fetch_entries_by_role(admin)).items())
     ]
@@ -63,7 +65,9 @@ def assign_role(
 ) -> None:
     """Give users a role, creating the role if necessary."""
     members = [RoleMember(role, user) for user in users]
-    apply_access_change(target, fixed_alteration(put=members, force=force), output, dry_run=dry_run)
+    apply_access_change(
+        target, make_access_alteration(put=members, force=force), output, dry_run=dry_run
+    )
 
 
 def unassign_role(
@@ -77,7 +81,7 @@ def unassign_role(
     """Remove a role from users."""
     members = [RoleMember(role, user) for user in users]
     apply_access_change(
-        target, fixed_alteration(remove=members, force=force), output, dry_run=dry_run
+        target, make_access_alteration(remove=members, force=force), output, dry_run=dry_run
     )
 
 

@@ -26,7 +26,7 @@ def entries_of_type(kind: type[EntryT], entries: Iterable[AccessEntry]) -> list[
     return [entry for entry in entries if isinstance(entry, kind)]
 
 
-def names_cell(names: list[str]) -> Cell:
+def name_list_cell(names: list[str]) -> Cell:
     """Return a table cell that lists the names, or shows a dash if there are none."""
     return Cell(names, names or None)
 
@@ -56,12 +56,12 @@ def access_entry_row(entry: AccessEntry) -> dict[str, Any]:
                 "match": "prefix" if entry.prefixed else "literal",
             }
         case Quota():
-            rates = {name: _rate_cell(name, rate) for name, rate in entry.rates.items()}
+            rates = {name: _quota_rate_cell(name, rate) for name, rate in entry.rates.items()}
             return {"user": entry.user, **rates}
         case _:
             assert_never(entry)
 
 
-def _rate_cell(name: str, rate: int) -> Cell:
+def _quota_rate_cell(name: str, rate: int) -> Cell:
     text = format_quantity(rate, "bytes" if "bytes" in name else "")
     return Cell(rate, text if rate else "unlimited")

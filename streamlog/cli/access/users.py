@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from streamlog.cli.access.changes import ForceFlag, apply_access_change, fixed_alteration
-from streamlog.cli.access.new_secret import NewSecret, SaveToOption
-from streamlog.cli.access.rows import access_entry_row, entries_of_type, names_cell
+from streamlog.cli.access.changes import ForceFlag, apply_access_change, make_access_alteration
+from streamlog.cli.access.new_secret import GeneratedSecret, SaveToOption
+from streamlog.cli.access.rows import access_entry_row, entries_of_type, name_list_cell
 from streamlog.cli.command import CliCommand, CommandGroup
 from streamlog.cli.names import unknown_name_hint
 from streamlog.cli.option_groups import OptionGroup
@@ -123,8 +123,10 @@ def set_password(
     )
 
 
-def _obtain_password(name: str, options: PasswordOptions) -> tuple[str | None, NewSecret | None]:
-    """Return the password, and a `NewSecret` if it was generated. Raises CommandFailed."""
+def _obtain_password(
+    name: str, options: PasswordOptions
+) -> tuple[str | None, GeneratedSecret | None]:
+    """Return the password, and a `GeneratedSecret` if it was generated. Raises CommandFailed."""
     from streamlog.client.connections.credential_files import read_password
     from streamlog.client.security import checked_password
     from streamlog.files.small_files import password_warning
@@ -150,7 +152,7 @@ def _obtain_password(name: str, options: PasswordOptions) -> tuple[str | None, N
         except ValueError as error:
             raise CommandFailed(str(error), EXIT_USAGE) from None
     generated = secrets.token_hex(PASSWORD_BYTES)
-    return generated, NewSecret("password", generated, options.save_to)
+    return generated, GeneratedSecret("password", generated, options.save_to)
 
 
 async def list_users(admin: Admin, output: OutputOption = OutputFormat.TABLE) -> None:
@@ -164,7 +166,7 @@ async def list_users(admin: Admin, output: OutputOption = OutputFormat.TABLE) ->
         {
             **access_entry_row(user),
             "keys": keys[user.name],
-            "roles": names_cell(roles.get(user.name, [])),
+            "roles": name_list_cell(roles.get(user.name, [])),
         }
         for user in entries_of_type(User, entries)
     ]
@@ -186,7 +188,7 @@ async def describe_user(
         )
     roles = [member.role for member in entries_of_type(RoleMember, entries) if member.user == name]
     principals = {USER_PREFIX + name, USER_PREFIX + ANY, *(ROLE_PREFIX + role for role in roles)}
-    own = {**access_entry_row(users.get(name, User(name))), "roles": names_cell(roles)}
+    own = {**access_entry_row(users.get(name, User(name))), "roles": name_list_cell(roles)}
     keys = [access_entry_row(key) for key in entries_of_type(ApiKey, entries) if key.user == name]
     acls = [
         access_entry_row(acl)
@@ -213,7 +215,7 @@ def delete_user(
     messages are no longer delivered. Its MQTT sessions, and its subscriptions and delayed messages
     in STOMP and JMS, are deleted.
     """
-    remove = fixed_alteration(remove=[User(name)], force=force)
+    remove = make_access_alteration(remove=[User(name)], force=force)
 
     async def warn_and_remove(admin: Admin, validate_only: bool) -> AccessChange:
         if validate_only or yes:  # Otherwise the warning came before the question.

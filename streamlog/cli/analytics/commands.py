@@ -21,7 +21,7 @@ from streamlog.cli.output import (
     print_result,
 )
 from streamlog.cli.progress import ProgressDisplay, StatusLine
-from streamlog.cli.records.positions import parse_range
+from streamlog.cli.records.positions import parse_position_range
 from streamlog.cli.remote import new_command_client, run_command
 from streamlog.cli.target import TargetCluster
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
@@ -136,7 +136,7 @@ def export(
     from streamlog.tools.analytics.export import export_topics
     from streamlog.tools.analytics.partial_export import partial_export
 
-    source = _build_source(target, start, value_form, keep_invalid)
+    source = _build_analytics_source(target, start, value_form, keep_invalid)
     numbers = tuple(sorted(set(partitions or ()))) or None
     choices = [PartitionSelection(name, numbers) for name in sorted(set(topics))]
     request = " ".join(
@@ -192,7 +192,7 @@ def query(
     from streamlog.cli.analytics.results import print_rows
     from streamlog.tools.analytics.query import run_query
 
-    source = _build_source(
+    source = _build_analytics_source(
         target, start, "schema" if _is_values_option_omitted(context) else value_form, keep_invalid
     )
     run_command(
@@ -206,14 +206,14 @@ def _is_values_option_omitted(context: typer.Context) -> bool:
     return origin is not None and origin.name == "DEFAULT"
 
 
-def _build_source(
+def _build_analytics_source(
     target: TargetCluster, start: str, value_form: str, keep_invalid: bool
 ) -> AnalyticsSource:
     """Return the `AnalyticsSource` that reads the records which `--from` and `--values` select."""
     from streamlog.cli.analytics.value_forms import parse_values_option
     from streamlog.tools.analytics.source import AnalyticsSource
 
-    span = parse_range("--from", start)
+    span = parse_position_range("--from", start)
     values = parse_values_option(value_form)
     reporter = Reporter(print_note, StatusLine, ProgressDisplay)
     return AnalyticsSource(lambda: new_command_client(target), span, values, keep_invalid, reporter)

@@ -8,7 +8,7 @@ import json
 import sys
 from collections.abc import Sequence
 
-from streamlog.cli.escaping import printable_lines
+from streamlog.cli.escaping import escape_multiline_text
 from streamlog.cli.output import align_columns
 from streamlog.model.csv_escaping import escape_csv_cell
 
@@ -36,7 +36,7 @@ def print_rows(
         text.write(align_columns(zip(*cells, strict=True)) + "\n")
     printed = text.getvalue()
     if sys.stdout.isatty():
-        printed = printable_lines(printed.replace("\r\n", "\n"))
+        printed = escape_multiline_text(printed.replace("\r\n", "\n"))
     sys.stdout.write(printed)
     sys.stdout.flush()
 

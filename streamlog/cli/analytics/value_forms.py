@@ -34,7 +34,7 @@ def parse_values_option(text: str) -> Values:
     if text in ("bytes", "json", "schema"):
         return text
     if form == "json":
-        return pa.schema(map(_parse_field, rest.split(",")))
+        return pa.schema(map(_parse_arrow_field, rest.split(",")))
     if form == "protobuf" and ":" in rest:
         return _load_protobuf_message(*rest.rsplit(":", 1))
     raise _usage_error(
@@ -42,7 +42,7 @@ def parse_values_option(text: str) -> Values:
     )
 
 
-def _parse_field(text: str) -> pa.Field:
+def _parse_arrow_field(text: str) -> pa.Field:
     name, _, kind = map(str.strip, text.rpartition("="))
     if not name or kind not in _ARROW_TYPES:
         raise _usage_error(f"{text!r} is not NAME=TYPE; types are {', '.join(_ARROW_TYPES)}")

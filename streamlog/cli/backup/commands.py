@@ -12,7 +12,7 @@ from streamlog.cli.backup.restore import restore_backup
 from streamlog.cli.backup.session import (
     BackupNumberOption,
     LocationArgument,
-    open_repository,
+    open_backup_repository,
     showing_progress,
 )
 from streamlog.cli.command import CliCommand, CommandGroup
@@ -44,7 +44,7 @@ def list_backups(location: LocationArgument, output: OutputOption = OutputFormat
     """
     from streamlog.tools.backup.housekeeping import BackupCatalog
 
-    with open_repository(location) as repository:
+    with open_backup_repository(location) as repository:
         rows = list(map(asdict, asyncio.run(BackupCatalog(repository).summaries())))
     print_rows(rows, output, none=f"there is no backup in {repository.location}", columns=_COLUMNS)
 
@@ -55,7 +55,7 @@ def describe_backup(
     output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Show the topics in a backup."""
-    with open_repository(location) as repository:
+    with open_backup_repository(location) as repository:
         manifest, mqtt = asyncio.run(_read_manifest_and_mqtt_counts(repository, number))
     rows = []
     for saved in [each for each in manifest.topics if not is_internal(each.topic.name)]:
@@ -103,20 +103,20 @@ def verify_backup(
     The exit code is 1 if an object is missing or damaged. Later backups may share that object, so then
     make a new one with 'streamlog backup create --full'.
     """
-    with open_repository(location) as repository:
+    with open_backup_repository(location) as repository:
         asyncio.run(_verify_and_report(repository, number, output))
 
 
 async def _verify_and_report(
     repository: BackupRepository, number: int | None, output: OutputFormat
 ) -> None:
-    from streamlog.tools.backup.housekeeping import BackupSummary, hold_backup
+    from streamlog.tools.backup.housekeeping import BackupSummary, protect_from_pruning
     from streamlog.tools.backup.verifying import find_damaged_objects
 
     manifest = await repository.choose_manifest(number)
     tally = BackupProgress()
     async with (
-        hold_backup(repository.store, manifest.number, secrets.token_hex(8)),
+        protect_from_pruning(repository.store, manifest.number, secrets.token_hex(8)),
         showing_progress(tally),
     ):
         problems = sorted(set(map(str, await find_damaged_objects(repository, manifest, tally))))

@@ -15,7 +15,7 @@ from streamlog.cli.backup.session import (
     ExcludeOption,
     LocationArgument,
     connect_for_backup,
-    open_repository,
+    open_backup_repository,
     showing_progress,
 )
 from streamlog.cli.output import (
@@ -24,9 +24,9 @@ from streamlog.cli.output import (
     echo,
     format_count,
     format_size,
+    format_utc_time,
     json_line,
     print_note,
-    time_text,
 )
 from streamlog.cli.remote import run_command
 from streamlog.cli.target import TargetCluster
@@ -125,7 +125,7 @@ def create_backup(
                     saver, catalog, (interval_ms or DEFAULT_INTERVAL_MS) / 1_000, keep_ms, report
                 )
 
-    with open_repository(location) as repository:
+    with open_backup_repository(location) as repository:
         run_command(work(), target)
 
 
@@ -140,7 +140,7 @@ def _print_backup_result(output: OutputFormat, result: SavedBackup | Exception) 
         echo(json_line({**asdict(summary), "written_bytes": result.written_bytes}))
     else:
         echo(
-            f"backup {summary.backup} has the cluster as of {time_text(summary.taken_at_ms)}:"
+            f"backup {summary.backup} has the cluster as of {format_utc_time(summary.taken_at_ms)}:"
             f" {format_count(summary.topics, 'topic')}, {format_count(summary.records, 'record', grouped=True)},"
             f" {format_size(summary.size_bytes)} ({format_size(result.written_bytes)} written now)"
         )

@@ -13,17 +13,17 @@ from streamlog.cli.backup.session import (
     ExcludeOption,
     LocationArgument,
     connect_for_backup,
-    open_repository,
+    open_backup_repository,
     showing_progress,
 )
-from streamlog.cli.options import DryRunFlag, replicas_option
+from streamlog.cli.options import DryRunFlag, replication_factor_option
 from streamlog.cli.output import (
     OutputFormat,
     OutputOption,
     format_count,
+    format_utc_time,
     print_note,
     print_result,
-    time_text,
 )
 from streamlog.cli.remote import run_command
 from streamlog.cli.target import TargetCluster
@@ -97,7 +97,9 @@ def restore_backup(
     ] = None,
     replication_factor: Annotated[
         int | None,
-        replicas_option("The number of replicas of each topic. Default: as in the backup."),
+        replication_factor_option(
+            "The number of replicas of each topic. Default: as in the backup."
+        ),
     ] = None,
     settings: Annotated[
         list[str] | None,
@@ -131,7 +133,7 @@ def restore_backup(
     A restore only adds to the cluster, and refuses to begin if a topic or a queue exists already. The
     topics refuse producers until it has finished. If it is interrupted, run it again.
     """
-    from streamlog.tools.backup.housekeeping import hold_backup
+    from streamlog.tools.backup.housekeeping import protect_from_pruning
     from streamlog.tools.backup.plan import RestoreOptions
     from streamlog.tools.backup.repository import BackupDamaged
     from streamlog.tools.backup.restoring import Restorer
@@ -159,7 +161,7 @@ def restore_backup(
             try:
                 manifest = await repository.choose_manifest(number)
                 async with (
-                    hold_backup(store, manifest.number, secrets.token_hex(8)),
+                    protect_from_pruning(store, manifest.number, secrets.token_hex(8)),
                     showing_progress(tally, lambda: calls.retry_cause),
                 ):
                     plan = await restorer.prepare(
@@ -173,7 +175,7 @@ def restore_backup(
             if not dry_run:
                 try:
                     async with (
-                        hold_backup(store, manifest.number, "restore", until_success=True),
+                        protect_from_pruning(store, manifest.number, "restore", until_success=True),
                         showing_progress(tally, lambda: calls.retry_cause),
                     ):
                         await restorer.run(plan)
@@ -189,7 +191,7 @@ def restore_backup(
                     raise
         _print_restore_summary(plan, restorer.erased_records, output, dry_run=dry_run)
 
-    with open_repository(location) as repository:
+    with open_backup_repository(location) as repository:
         run_command(work(), target)
 
 
@@ -256,7 +258,7 @@ def _print_restore_summary(
         listed = "any waiting MQTT messages that an interrupted restore had left out"
     text = (
         f"{'would restore' if dry_run else 'restored'} backup {manifest.number} of"
-        f" {time_text(manifest.taken_at_ms)}: {listed or 'nothing that the cluster lacks'}"
+        f" {format_utc_time(manifest.taken_at_ms)}: {listed or 'nothing that the cluster lacks'}"
     )
     if dry_run:
         text += "; that includes any records of erased keys, which are left out"

@@ -47,7 +47,7 @@ ExcludeOption = Annotated[
 
 
 @contextmanager
-def open_repository(location: str) -> Iterator[BackupRepository]:
+def open_backup_repository(location: str) -> Iterator[BackupRepository]:
     """Open the folder or S3 bucket that holds backups. Its errors in the block become CommandFailed."""
     from streamlog.adapters.object_stores.location import open_store
     from streamlog.tools.backup.repository import BackupRepository

@@ -16,8 +16,8 @@ from streamlog.cli.output import (
     OutputOption,
     format_count,
     format_size,
+    format_utc_time,
     print_result,
-    time_text,
 )
 from streamlog.cli.progress import StatusLine
 from streamlog.cli.remote import run_command
@@ -59,7 +59,7 @@ def write_debug_bundle(
     from streamlog.tools import debug_bundle
     from streamlog.tools.certs import files
 
-    now = time_text(time.time_ns() // 1_000_000)
+    now = format_utc_time(time.time_ns() // 1_000_000)
     to = to or Path(f"streamlog-debug-{now.replace(':', '').replace('-', '')}.zip")
     if os.path.lexists(to):
         raise CommandFailed(f"{to} exists; name another file with --to", EXIT_USAGE)

@@ -17,7 +17,7 @@ from streamlog.cli.http_endpoint import (
     CertFileOption,
     HttpEndpoint,
     KeyFileOption,
-    missing_extra_hint,
+    install_hint_if_missing,
 )
 from streamlog.cli.remote import run_command
 from streamlog.cli.target import TargetCluster
@@ -72,7 +72,7 @@ def run_sqs_gateway(
         )
     if keys_file and target.node_certs_dir:
         raise CommandFailed("--node-certs-dir would give every key a node's rights", EXIT_USAGE)
-    if lacking := missing_extra_hint("sqs"):
+    if lacking := install_hint_if_missing("sqs"):
         raise CommandFailed(lacking)
     run_command(_serve_sqs(endpoint, keys_file, target), target)
 

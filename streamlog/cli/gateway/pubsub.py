@@ -15,7 +15,7 @@ from streamlog.cli import security
 from streamlog.cli.http_endpoint import (
     BindOption,
     CertFileOption,
-    ClusterWithoutLogin,
+    ClusterOptionsWithoutLogin,
     HttpEndpoint,
     KeyFileOption,
 )
@@ -51,7 +51,7 @@ def run_pubsub_gateway(
         ),
     ] = None,
     *,
-    cluster: ClusterWithoutLogin,
+    cluster: ClusterOptionsWithoutLogin,
 ) -> None:
     """Serve the Google Pub/Sub API until Ctrl-C.
 
@@ -62,12 +62,12 @@ def run_pubsub_gateway(
     from streamlog.adapters import process
 
     endpoint = HttpEndpoint.from_options(bind, https_cert_file, https_key_file)
-    addresses, trust = cluster.addresses_and_trust()
+    addresses, trust = cluster.resolve_bootstrap_and_tls()
     if problem := _find_option_problem(
         endpoint, project, trust, shares_token=bool(shared_token_file)
     ):
         raise CommandFailed(problem, EXIT_USAGE)
-    require_pubsub()
+    require_pubsub_extra()
     if shared_token_file:
         trust = replace(trust, token_file=shared_token_file)
     elif trust.uses_tls and not endpoint.https:
@@ -107,7 +107,7 @@ def _find_option_problem(
     return ""
 
 
-def require_pubsub() -> None:
+def require_pubsub_extra() -> None:
     """Raise CommandFailed with the install command if the optional `pubsub` extra is missing."""
     from streamlog.client.extras import require_extra
 
@@ -153,7 +153,9 @@ async def serving_pubsub(
     except TooFewDescriptors as error:
         raise CommandFailed(f"{error.needed} open files must be allowed; see ulimit -n") from None
     except ValueError as error:
-        why = security.with_flag_names(str(error)).replace("--token-file", "--shared-token-file")
+        why = security.replace_argument_names_with_flags(str(error)).replace(
+            "--token-file", "--shared-token-file"
+        )
         raise CommandFailed(why, EXIT_USAGE) from None
     host = f"[{endpoint.host}]" if ":" in endpoint.host else endpoint.host
     async with AsyncExitStack() as stack:
@@ -170,5 +172,5 @@ async def serving_pubsub(
                 )
             )
         except OSError as error:
-            raise endpoint.listen_failure(error) from None
+            raise endpoint.to_bind_failure(error) from None
         yield f"{host}:{port}"

@@ -9,7 +9,7 @@ from streamlog.cli.confirm import confirm
 from streamlog.cli.operators.waiting import with_error_advice
 from streamlog.cli.options import DryRunFlag, YesFlag
 from streamlog.cli.output import OutputFormat, OutputOption, format_count, print_result
-from streamlog.cli.places import TopicPartitionsOption, parse_topics
+from streamlog.cli.places import TopicPartitionsOption, parse_topic_selections
 from streamlog.cli.target import TargetCluster
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.tools.records.selection import selected_partitions
@@ -65,7 +65,7 @@ async def delete_offsets(
 
     No member of the consumer group may be subscribed to these topics.
     """
-    choices = parse_topics(topics or [])
+    choices = parse_topic_selections(topics or [])
     if not choices:
         raise CommandFailed("name the topics with --topic", EXIT_USAGE)
     committed = await admin.group_offsets(group)

@@ -9,11 +9,11 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 import typer
 
 from streamlog.cli.completion import GroupArgument
-from streamlog.cli.groups.rows import group_as_csv, group_as_text, group_row
-from streamlog.cli.groups.screens import GroupScreen, make_list_renderer
+from streamlog.cli.groups.rows import group_as_csv, group_as_json, group_as_text
+from streamlog.cli.groups.screens import GroupWatchRenderer, make_list_renderer
 from streamlog.cli.names import NO_GROUPS_HINT
 from streamlog.cli.output import OutputFormat, OutputOption, echo, print_result, print_rows
-from streamlog.cli.transactions.holds import blocking_transactions_field, find_blocking_transactions
+from streamlog.cli.transactions.holds import blocking_transactions_json, find_blocking_transactions
 from streamlog.cli.watching import IntervalOption, RefreshCountOption, WatchFlag, watch
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 CONCURRENT_DESCRIBES_MAX: Final = 8
 
 
-class DescribeOutput(StrEnum):
+class DescribeOutputFormat(StrEnum):
     """The output formats of `group describe`."""
 
     TABLE = "table"
@@ -52,13 +52,13 @@ async def list_groups(
     async def fetch_rows() -> list[dict[str, Any]]:
         listed = await admin.list_groups()
         if not lag:
-            return [_listing_row(each) for each in listed]
+            return [_group_listing_row(each) for each in listed]
         limit = asyncio.Semaphore(CONCURRENT_DESCRIBES_MAX)
         found = await asyncio.gather(
             *(_describe_if_available(admin, each.name, limit) for each in listed)
         )
         return [
-            _listing_row(each)
+            _group_listing_row(each)
             | {
                 "lag_records": group and group.lag_records,
                 "lag_seconds": group and group.lag_seconds,
@@ -73,7 +73,7 @@ async def list_groups(
         print_rows(await fetch_rows(), output, none=NO_GROUPS_HINT)
 
 
-def _listing_row(listing: GroupListing) -> dict[str, Any]:
+def _group_listing_row(listing: GroupListing) -> dict[str, Any]:
     return {
         "group": listing.name,
         "phase": listing.phase.value,
@@ -109,11 +109,11 @@ async def describe_group(
     interval: IntervalOption = 2,
     number: RefreshCountOption = None,
     output: Annotated[
-        DescribeOutput,
+        DescribeOutputFormat,
         typer.Option(
             "--output", "-o", help="Print a table, or JSON or CSV for programs and 'group reset'."
         ),
-    ] = DescribeOutput.TABLE,
+    ] = DescribeOutputFormat.TABLE,
 ) -> None:
     """Show a group's lag, members, offsets and rebalances.
 
@@ -126,7 +126,7 @@ async def describe_group(
     first.
     """
     _check_watch_options(watched, number)
-    if output is DescribeOutput.CSV:
+    if output is DescribeOutputFormat.CSV:
         if watched:
             raise CommandFailed(
                 "--watch works with -o table and -o json, not with -o csv", EXIT_USAGE
@@ -135,7 +135,7 @@ async def describe_group(
         return
     form = OutputFormat(output.value)
     if watched:
-        screen = GroupScreen(form)
+        screen = GroupWatchRenderer(form)
         await watch(lambda: admin.describe_group(group), screen.draw, interval, form, number=number)
     else:
         described = await admin.describe_group(group)
@@ -143,7 +143,7 @@ async def describe_group(
         holds = await find_blocking_transactions(admin, lambda *pair: pair in behind, group)
         print_result(
             group_as_text(described, holds),
-            group_row(described) | blocking_transactions_field(holds),
+            group_as_json(described) | blocking_transactions_json(holds),
             form,
         )
 

@@ -45,47 +45,49 @@ def read_offsets(path: str) -> OffsetsByPartition:
     except OSError as error:
         raise CommandFailed(f"{where}: {error.strerror or error}", EXIT_USAGE) from error
     if len(data) > FILE_BYTES_MAX:
-        raise _file_error(where, f"larger than {FILE_BYTES_MAX} bytes")
+        raise _invalid_file_error(where, f"larger than {FILE_BYTES_MAX} bytes")
     try:
         text = decode_text(data)
     except UnusableFile as error:
-        raise _file_error(where, f"it {error}") from error
+        raise _invalid_file_error(where, f"it {error}") from error
     return parse_offsets(text, where)
 
 
 def parse_offsets(text: str, where: str) -> OffsetsByPartition:
     """Parse JSON or CSV text into offsets. `where` names the source in error messages."""
     if not text.strip():
-        raise _file_error(where, "it is empty")
+        raise _invalid_file_error(where, "it is empty")
     is_json = text.lstrip()[0] in "[{"
     found: OffsetsByPartition = {}
-    for place, row in _json_rows(text, where) if is_json else _csv_rows(text, where):
+    for place, row in _parse_json_rows(text, where) if is_json else _parse_csv_rows(text, where):
         pair, offset = _parse_row(f"{where} {place}", row)
         if offset is None:
             continue
         if pair in found:
-            raise _file_error(f"{where} {place}", f"{pair[0]}/{pair[1]} appears twice")
+            raise _invalid_file_error(f"{where} {place}", f"{pair[0]}/{pair[1]} appears twice")
         found[pair] = offset
     if not found:
-        raise _file_error(where, "it contains no offsets")
+        raise _invalid_file_error(where, "it contains no offsets")
     return found
 
 
-def _json_rows(text: str, where: str) -> Iterator[tuple[str, dict[str, Any]]]:
+def _parse_json_rows(text: str, where: str) -> Iterator[tuple[str, dict[str, Any]]]:
     try:
         content = json.loads(text)
     except (ValueError, RecursionError) as error:
-        raise _file_error(where, f"invalid JSON: {error}") from error
+        raise _invalid_file_error(where, f"invalid JSON: {error}") from error
     rows = content.get("partitions") if isinstance(content, dict) else content
     if not isinstance(rows, list):
-        raise _file_error(where, "neither a list of offsets nor an object with 'partitions'")
+        raise _invalid_file_error(
+            where, "neither a list of offsets nor an object with 'partitions'"
+        )
     for number, row in enumerate(rows, start=1):
         if not isinstance(row, dict):
-            raise _file_error(f"{where} entry {number}", "not an object")
+            raise _invalid_file_error(f"{where} entry {number}", "not an object")
         yield f"entry {number}", row
 
 
-def _csv_rows(text: str, where: str) -> Iterator[tuple[str, dict[str, Any]]]:
+def _parse_csv_rows(text: str, where: str) -> Iterator[tuple[str, dict[str, Any]]]:
     reader = csv.reader(text.splitlines())
     columns: list[str] | None = None
     try:
@@ -100,10 +102,10 @@ def _csv_rows(text: str, where: str) -> Iterator[tuple[str, dict[str, Any]]]:
                     continue
                 columns = list(COLUMNS)
             if len(values) < len(COLUMNS):
-                raise _file_error(f"{where} {line}", "expected topic,partition,offset")
+                raise _invalid_file_error(f"{where} {line}", "expected topic,partition,offset")
             yield line, dict(zip(columns, values, strict=False))
     except csv.Error as error:
-        raise _file_error(where, f"invalid CSV: {error}") from error
+        raise _invalid_file_error(where, f"invalid CSV: {error}") from error
 
 
 def _parse_row(place: str, row: dict[str, Any]) -> tuple[tuple[str, int], int | None]:
@@ -112,16 +114,16 @@ def _parse_row(place: str, row: dict[str, Any]) -> tuple[tuple[str, int], int | 
     offset = row.get("offset")
     partition = _parse_whole_number(row.get("partition"))
     if not isinstance(topic, str) or not topic:
-        raise _file_error(place, f"the topic is {topic!r}")
+        raise _invalid_file_error(place, f"the topic is {topic!r}")
     if partition is None:
-        raise _file_error(
+        raise _invalid_file_error(
             place, f"the partition is {row.get('partition')!r}, which is not a whole number"
         )
     if offset is None or offset in {"", "-"}:
         return (topic, partition), None
     number = _parse_whole_number(offset)
     if number is None or number > OFFSET_MAX:
-        raise _file_error(
+        raise _invalid_file_error(
             place, f"the offset is {offset!r}, which is not a whole number from 0 to {OFFSET_MAX}"
         )
     return (topic, partition), number
@@ -135,5 +137,5 @@ def _parse_whole_number(value: object) -> int | None:
     return None
 
 
-def _file_error(where: str, what: str) -> CommandFailed:
+def _invalid_file_error(where: str, what: str) -> CommandFailed:
     return CommandFailed(f"{where}: {what}", EXIT_USAGE)

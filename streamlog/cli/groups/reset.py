@@ -27,10 +27,10 @@ from streamlog.cli.places import (
     PartitionKey,
     TopicPartitionsOption,
     fetch_log_bounds,
-    parse_topics,
-    resolve_offsets,
+    parse_topic_selections,
+    resolve_position_to_offsets,
 )
-from streamlog.cli.records.positions import parse_place
+from streamlog.cli.records.positions import parse_position_option
 from streamlog.cli.target import TargetCluster
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.position_specs import OFFSET_MAX, POSITION_FORMS_HELP, clamp_offset
@@ -117,8 +117,8 @@ async def reset_offsets(
             "--create cannot be combined with --shift, because a new group has no offsets",
             EXIT_USAGE,
         )
-    choices = parse_topics(topics or [])
-    place = None if to is None else parse_place("--to", to)
+    choices = parse_topic_selections(topics or [])
+    place = None if to is None else parse_position_option("--to", to)
     by = None if shift is None else parse_shift(shift)
     in_file = None if from_file is None else read_offsets(from_file)
 
@@ -140,11 +140,11 @@ async def reset_offsets(
     if by is not None:
         wanted = shifted_offsets(known, pairs, by)
     elif place is not None:
-        wanted = await resolve_offsets(admin, target, place, bounds)
+        wanted = await resolve_position_to_offsets(admin, target, place, bounds)
     else:
         wanted = {pair: in_file[pair] for pair in pairs} if in_file else {}
     if by is None:
-        refuse_out_of_range(wanted, bounds)
+        check_offsets_in_range(wanted, bounds)
     elif limited := sum(clamp_offset(at, bounds[pair]) != at for pair, at in wanted.items()):
         print_note(
             "the shift is limited by the start or end of the log in "
@@ -159,7 +159,7 @@ async def reset_offsets(
     }
     epoch = None
     if changes and execute:
-        epoch = await _set_offsets(admin, group, changes, create=create)
+        epoch = await _reset_committed_offsets(admin, group, changes, create=create)
     summary = f"{'set' if execute else 'would set'} {format_count(len(changes), 'committed offset')} of {group}"
     if not changes:
         summary = f"{group} is there already"
@@ -220,7 +220,7 @@ def shifted_offsets(
     return {pair: committed[pair] + by for pair in pairs if pair in committed}
 
 
-def refuse_out_of_range(wanted: OffsetsByPartition, bounds: BoundsByPartition) -> None:
+def check_offsets_in_range(wanted: OffsetsByPartition, bounds: BoundsByPartition) -> None:
     """Raise CommandFailed if a requested offset is before the start or after the end of its partition."""
     from streamlog.client.operate.places import describe_out_of_range
 
@@ -228,7 +228,7 @@ def refuse_out_of_range(wanted: OffsetsByPartition, bounds: BoundsByPartition) -
         raise CommandFailed(f"out of range: offset {join_first_few(refused)}; nothing was changed")
 
 
-async def _set_offsets(
+async def _reset_committed_offsets(
     admin: Admin, group: str, changes: dict[tuple[str, int], int], *, create: bool
 ) -> int:
     """Reset the group's committed offsets, and return its epoch. Raises CommandFailed or ClientError."""

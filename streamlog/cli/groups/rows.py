@@ -14,14 +14,14 @@ from streamlog.cli.output import (
     Cell,
     format_count,
     format_duration,
+    format_partition_list,
     format_table,
-    partitions_text,
-    time_text,
+    format_utc_time,
 )
 from streamlog.cli.transactions.holds import BlockingTransaction
 from streamlog.model.csv_escaping import escape_csv_cell
 from streamlog.model.text import format_record_count
-from streamlog.tools.doctor.stalls import UNKNOWN_CAUSE_TEXT, find_stall, transaction_remark
+from streamlog.tools.doctor.stalls import UNKNOWN_CAUSE_TEXT, describe_transaction_wait, find_stall
 
 if TYPE_CHECKING:
     from streamlog.client import GroupDescription, GroupMember, GroupPartitionLag, TopicPartition
@@ -41,10 +41,12 @@ PARTITION_COLUMNS: Final = (
 
 def _partitions_cell(pairs: Iterable[TopicPartition]) -> Cell:
     """Return a table cell that lists the partitions. JSON shows a list of strings like "orders/0"."""
-    return Cell([f"{topic}/{partition}" for topic, partition in pairs], partitions_text(pairs))
+    return Cell(
+        [f"{topic}/{partition}" for topic, partition in pairs], format_partition_list(pairs)
+    )
 
 
-def group_row(group: GroupDescription) -> dict[str, Any]:
+def group_as_json(group: GroupDescription) -> dict[str, Any]:
     """Return a consumer group's description for JSON output, which `group reset --from-file` can read."""
     return {
         "group": group.name,
@@ -57,7 +59,7 @@ def group_row(group: GroupDescription) -> dict[str, Any]:
         "lag_seconds": group.lag_seconds,
         "empty_since_ms": group.empty_since_ms,
         "members": [_member_row(member) for member in group.members],
-        "partitions": [partition_row(each) for each in group.partitions],
+        "partitions": [partition_lag_row(each) for each in group.partitions],
         "unowned": _partitions_cell(group.unowned),
         "findings": [
             {
@@ -73,7 +75,7 @@ def group_row(group: GroupDescription) -> dict[str, Any]:
             {
                 "epoch": each.epoch,
                 "cause": each.cause,
-                "at_ms": Cell(each.at_ms, time_text(each.at_ms)),
+                "at_ms": Cell(each.at_ms, format_utc_time(each.at_ms)),
                 "member": each.member_id or None,
                 "detail": Cell(each.detail, each.detail or None),
             }
@@ -107,7 +109,7 @@ def _member_row(member: GroupMember) -> dict[str, Any]:
     }
 
 
-def partition_row(partition: GroupPartitionLag) -> dict[str, Any]:
+def partition_lag_row(partition: GroupPartitionLag) -> dict[str, Any]:
     """Return the row that shows a consumer group's progress in one partition."""
     committed = partition.committed
     return {
@@ -129,12 +131,12 @@ def group_as_csv(group: GroupDescription) -> str:
     text = io.StringIO()
     writer = csv.DictWriter(text, CSV_COLUMNS, extrasaction="ignore", lineterminator="\n")
     writer.writeheader()
-    for row in map(partition_row, group.partitions):
+    for row in map(partition_lag_row, group.partitions):
         writer.writerow({name: escape_csv_cell(value) for name, value in row.items()})
     return text.getvalue()
 
 
-def headline(group: GroupDescription) -> str:
+def format_group_summary(group: GroupDescription) -> str:
     """Return two lines that summarize the consumer group's state and lag."""
     first = f"{group.name}: {group.phase.value}, {format_count(len(group.members), 'member')}"
     if group.protocol_type:
@@ -143,11 +145,11 @@ def headline(group: GroupDescription) -> str:
         first += f", assignor {group.assignor}"
     first += f", epoch {group.epoch}, coordinated by node {group.coordinator_node_id}"
     if group.empty_since_ms:
-        first += f", empty since {time_text(group.empty_since_ms)}"
-    return f"{printable(first)}\n{lag_line(group)}"
+        first += f", empty since {format_utc_time(group.empty_since_ms)}"
+    return f"{printable(first)}\n{format_total_lag(group)}"
 
 
-def lag_line(group: GroupDescription) -> str:
+def format_total_lag(group: GroupDescription) -> str:
     """Return the line that shows the consumer group's total lag."""
     if group.lag_records is None:
         return "lag: not known" if group.partitions else "lag: it has read nothing"
@@ -171,7 +173,9 @@ def _is_beyond_log_end(partition: GroupPartitionLag) -> bool:
     )
 
 
-def finding_lines(group: GroupDescription, holds: Sequence[BlockingTransaction] = ()) -> list[str]:
+def format_group_problems(
+    group: GroupDescription, holds: Sequence[BlockingTransaction] = ()
+) -> list[str]:
     """Return one line for each problem of the consumer group."""
     lines = []
     for each in group.findings:
@@ -183,7 +187,9 @@ def finding_lines(group: GroupDescription, holds: Sequence[BlockingTransaction] 
     if stall.is_stuck and stall.cause is None:
         lines.append(f"! stuck: {UNKNOWN_CAUSE_TEXT}")
     lines += [each.warning_line for each in holds]
-    if remark := transaction_remark(group, {name for each in holds for name in each.partitions}):
+    if remark := describe_transaction_wait(
+        group, {name for each in holds for name in each.partitions}
+    ):
         lines.append(f"! held: {remark}; see 'streamlog transaction list'")
     return lines + [
         f"! beyond_end: {each.topic}/{each.partition} is read from {each.committed.offset} on, and its"
@@ -195,8 +201,8 @@ def finding_lines(group: GroupDescription, holds: Sequence[BlockingTransaction] 
 
 def group_as_text(group: GroupDescription, holds: Sequence[BlockingTransaction] = ()) -> str:
     """Return the full description of a consumer group as text."""
-    row = group_row(group)
-    parts = [headline(group), "\n".join(finding_lines(group, holds))]
+    row = group_as_json(group)
+    parts = [format_group_summary(group), "\n".join(format_group_problems(group, holds))]
     if row["members"]:
         parts.append(format_table(row["members"], MEMBER_COLUMNS))
     if row["partitions"]:

@@ -7,12 +7,18 @@ from typing import TYPE_CHECKING, Any, Final
 
 from streamlog.cli.groups.rows import (
     PARTITION_COLUMNS,
-    finding_lines,
-    group_row,
-    headline,
-    partition_row,
+    format_group_problems,
+    format_group_summary,
+    group_as_json,
+    partition_lag_row,
 )
-from streamlog.cli.output import OutputFormat, format_log_fields, format_table, json_line, time_text
+from streamlog.cli.output import (
+    OutputFormat,
+    format_log_fields,
+    format_table,
+    format_utc_time,
+    json_line,
+)
 
 if TYPE_CHECKING:
     from streamlog.client import GroupDescription
@@ -38,7 +44,7 @@ def make_list_renderer(
     """
 
     def draw(rows: Rows, at_s: float, height: int | None) -> str:
-        stamp = time_text(int(at_s * 1_000))
+        stamp = format_utc_time(int(at_s * 1_000))
         if output is OutputFormat.JSON:
             return json_line({"at": stamp, f"{kind}s": rows})
         if height is None:
@@ -53,7 +59,7 @@ def make_list_renderer(
     return draw
 
 
-class GroupScreen:
+class GroupWatchRenderer:
     """Formats one consumer group for `--watch`, with the partitions that lag most first.
 
     It remembers the lags of the previous refresh, to show how fast they change.
@@ -65,14 +71,18 @@ class GroupScreen:
 
     def draw(self, group: GroupDescription, at_s: float, height: int | None) -> str:
         """Return the text for one refresh of `--watch`: a full screen, log lines or a line of JSON."""
-        stamp = time_text(int(at_s * 1_000))
+        stamp = format_utc_time(int(at_s * 1_000))
         if self._output is OutputFormat.JSON:
-            return json_line({"at": stamp, **group_row(group)})
+            return json_line({"at": stamp, **group_as_json(group)})
         rates = self._update_lag_rates(group, at_s)
         if height is None:
-            return "\n".join(_log_lines(group, stamp, rates))
-        findings = finding_lines(group)
-        head = [f"{stamp}  Ctrl-C ends", *headline(group).splitlines(), *findings[:LINES_MIN]]
+            return "\n".join(_format_lag_log_lines(group, stamp, rates))
+        findings = format_group_problems(group)
+        head = [
+            f"{stamp}  Ctrl-C ends",
+            *format_group_summary(group).splitlines(),
+            *findings[:LINES_MIN],
+        ]
         if len(findings) > LINES_MIN:
             head.append(f"! and {len(findings) - LINES_MIN} more")
         worst_first = sorted(
@@ -80,7 +90,10 @@ class GroupScreen:
             key=lambda each: (-(each.lag_records or 0), each.topic, each.partition),
         )
         rows = [
-            {**partition_row(each), "change": _rate_text(rates.get((each.topic, each.partition)))}
+            {
+                **partition_lag_row(each),
+                "change": _format_lag_rate(rates.get((each.topic, each.partition))),
+            }
             for each in worst_first
         ]
         shown = "\n".join(head)
@@ -106,7 +119,7 @@ class GroupScreen:
         }
 
 
-def _log_lines(
+def _format_lag_log_lines(
     group: GroupDescription, stamp: str, rates: dict[tuple[str, int], float]
 ) -> list[str]:
     """Return a log line for the consumer group, and one for each partition that lags."""
@@ -114,11 +127,11 @@ def _log_lines(
         "members": len(group.members),
         "lag_records": group.lag_records,
         "lag_seconds": group.lag_seconds,
-        "change": _rate_text(sum(rates.values())) if rates else None,
+        "change": _format_lag_rate(sum(rates.values())) if rates else None,
         "findings": len(group.findings),
     }
     lines = [f"{stamp} {group.name} {group.phase.value} {format_log_fields(about)}"]
-    for row in map(partition_row, group.partitions):
+    for row in map(partition_lag_row, group.partitions):
         if row["lag_records"]:
             words = format_log_fields(
                 {key: row[key] for key in ("lag_records", "lag_seconds", "member")}
@@ -127,5 +140,5 @@ def _log_lines(
     return lines
 
 
-def _rate_text(rate: float | None) -> str | None:
+def _format_lag_rate(rate: float | None) -> str | None:
     return None if rate is None else f"{rate:+,.0f}/s" if rate else "0/s"

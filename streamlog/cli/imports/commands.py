@@ -11,9 +11,9 @@ import typer
 
 from streamlog.cli.command import CliCommand, CommandGroup
 from streamlog.cli.completion import complete_settings
-from streamlog.cli.escaping import printable_lines
+from streamlog.cli.escaping import escape_multiline_text
 from streamlog.cli.imports.rabbitmq import RABBITMQ
-from streamlog.cli.options import DryRunFlag, replicas_option
+from streamlog.cli.options import DryRunFlag, replication_factor_option
 from streamlog.cli.output import OutputFormat, OutputOption
 from streamlog.cli.remote import run_command
 from streamlog.cli.target import TargetCluster
@@ -66,7 +66,7 @@ def import_kafka(
     ] = None,
     replication_factor: Annotated[
         int,
-        replicas_option(
+        replication_factor_option(
             "Replicas per partition of new topics, 1 to 7. 0 uses the cluster's default.", low=0
         ),
     ] = 0,
@@ -130,13 +130,13 @@ def import_kafka(
     except ValueError as error:
         raise CommandFailed(str(error), EXIT_USAGE) from None
     from streamlog.cli.imports.report import run_import
-    from streamlog.tools.kafka_import.partition_copy import ImportTolerance
+    from streamlog.tools.kafka_import.partition_copy import ToleratedImportProblems
     from streamlog.tools.kafka_import.session import ImportRequest
 
     @lru_cache(NOTES_REMEMBERED)
     def note(text: str) -> None:
         erase_progress = "\r\x1b[K" if sys.stderr.isatty() else ""
-        typer.echo(f"{erase_progress}note: {printable_lines(text)}", err=True)
+        typer.echo(f"{erase_progress}note: {escape_multiline_text(text)}", err=True)
 
     request = ImportRequest(
         addresses,
@@ -145,7 +145,7 @@ def import_kafka(
         groups=sorted(set(groups or ())),
         settings=parse_setting_pairs(config or [], TOPIC_SETTINGS),
         replication_factor=replication_factor,
-        tolerance=ImportTolerance(note, skip_deleted, skip_invalid, allow_mixed),
+        tolerance=ToleratedImportProblems(note, skip_deleted, skip_invalid, allow_mixed),
     )
     work = run_import(request, target, dry_run=dry_run, follow=follow, finish=finish, output=output)
     run_command(work, target)

@@ -80,7 +80,7 @@ def import_rabbitmq(
     Nothing that exists is changed, so you can repeat the command. The exit code is 1 if the cluster
     refuses a definition, or already has a different one.
     """
-    from streamlog.tools.rabbitmq_import.importer import carry_out, compare
+    from streamlog.tools.rabbitmq_import.importer import apply_import_plan, compare_with_cluster
     from streamlog.tools.rabbitmq_import.translation import build_import_plan
 
     applies = policies is PolicyChoice.APPLY
@@ -96,7 +96,7 @@ def import_rabbitmq(
 
     async def work() -> None:
         async with new_admin_client(target) as admin:
-            await compare(admin, plan)
+            await compare_with_cluster(admin, plan)
             if dry_run or not (new := sum(step.state == "new" for step in plan.steps)):
                 return
             if not yes:
@@ -105,7 +105,7 @@ def import_rabbitmq(
                 f"create {format_count(new, 'definition')} at {target.bootstrap}?", yes=yes
             )
             try:
-                await carry_out(admin, plan)
+                await apply_import_plan(admin, plan)
             except BaseException:
                 print_note("the import is incomplete; run the command again to finish it")
                 raise

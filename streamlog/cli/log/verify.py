@@ -9,7 +9,7 @@ from pathlib import Path
 from streamlog.cli.output import OutputFormat, format_count, format_size, format_table, print_result
 from streamlog.cli.progress import StatusLine
 from streamlog.model.command_failure import CommandFailed
-from streamlog.tools.log_inspection.finding import FileVerdict
+from streamlog.tools.log_inspection.finding import FileCheckStatus
 from streamlog.tools.log_inspection.verification import LogVerification
 
 
@@ -22,7 +22,7 @@ def verify_paths(paths: list[Path], output: OutputFormat) -> None:
         for path in paths:
             verification.check(path)
     findings = verification.findings
-    verdicts = list(FileVerdict)
+    verdicts = list(FileCheckStatus)
     findings.sort(key=lambda finding: verdicts.index(finding.verdict))
     counts = Counter(finding.verdict for finding in findings)
     found = {verdict: counts[verdict] for verdict in verdicts if counts[verdict]}
@@ -36,7 +36,7 @@ def verify_paths(paths: list[Path], output: OutputFormat) -> None:
     summary += ", ".join(f"{number} {verdict}" for verdict, number in found.items())
     content = {"files": rows, "sum": found, "read_bytes": verification.read_bytes}
     print_result(f"{format_table(rows)}\n{summary}", content, output)
-    if damaged := counts[FileVerdict.DAMAGED]:
+    if damaged := counts[FileCheckStatus.DAMAGED]:
         raise CommandFailed(
             f"{damaged} of {format_count(len(findings), 'finding')} "
             f"{'reports' if damaged == 1 else 'report'} damage; the column 'next' says "

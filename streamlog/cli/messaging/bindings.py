@@ -65,12 +65,12 @@ class BindingOptions(OptionGroup):
     vhost: VhostOption = "/"
     arguments: AmqpArgumentsOption = None
 
-    def text_and_ends(self) -> tuple[str, dict[str, str]]:
+    def description_and_arguments(self) -> tuple[str, dict[str, str]]:
         """Return a description of the binding, and the keyword arguments that identify it to `Admin`.
 
         Raises CommandFailed unless exactly one destination is given.
         """
-        destination_kind, destination = _single_kind_and_name(
+        destination_kind, destination = _require_one_queue_exchange_or_topic(
             "--to-", self.queue, self.exchange, self.topic
         )
         source_kind = TOPIC if self.from_topic else EXCHANGE
@@ -101,7 +101,9 @@ async def list_bindings(
     """List the bindings, including those from and to topics."""
     is_filtered = (queue, exchange, topic) != (None, None, None)
     kind, name = (
-        _single_kind_and_name("--", queue, exchange, topic) if is_filtered else (None, None)
+        _require_one_queue_exchange_or_topic("--", queue, exchange, topic)
+        if is_filtered
+        else (None, None)
     )
     found = await admin.list_bindings(vhost=vhost, kind=kind, name=name)
     print_listing(
@@ -117,7 +119,7 @@ async def create_binding(
     With --from-topic, each new record of the topic is published to the exchange, with its key as the
     routing key. A binding from or to a topic works only while you keep your permissions on both ends.
     """
-    what, ends = binding.text_and_ends()
+    what, ends = binding.description_and_arguments()
     parsed_arguments = parse_amqp_arguments(binding.arguments)
     source = binding.source
     key = binding.key
@@ -159,7 +161,7 @@ async def delete_binding(
 
     Give the options with which it was created. The destination keeps the messages that it has.
     """
-    what, ends = binding.text_and_ends()
+    what, ends = binding.description_and_arguments()
     parsed_arguments = parse_amqp_arguments(binding.arguments)
     if not await admin.delete_binding(**ends, vhost=binding.vhost, arguments=parsed_arguments):
         raise CommandFailed(
@@ -169,7 +171,7 @@ async def delete_binding(
     print_result(f"deleted the {what}", {"deleted": True}, output)
 
 
-def _single_kind_and_name(prefix: str, *names: str | None) -> tuple[str, str]:
+def _require_one_queue_exchange_or_topic(prefix: str, *names: str | None) -> tuple[str, str]:
     """Return the kind and name of the one queue, exchange or topic given. Raises CommandFailed."""
     kinds = zip((QUEUE, EXCHANGE, TOPIC), names, strict=True)
     if len(given := [(kind, name) for kind, name in kinds if name is not None]) != 1:

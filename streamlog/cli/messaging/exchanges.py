@@ -15,10 +15,10 @@ from streamlog.cli.messaging.options import (
     VhostOption,
     confirm_or_preview,
     find_exchange_or_queue,
+    format_total_count,
     parse_amqp_arguments,
     print_declaration_result,
     print_listing,
-    total_text,
 )
 from streamlog.cli.options import YesFlag
 from streamlog.cli.output import OutputFormat, OutputOption, format_count, print_result
@@ -110,7 +110,7 @@ async def delete_exchange(
     found = await find_exchange_or_queue(EXCHANGE, admin.list_exchanges, vhost, name)
     what = f"the exchange {name!r} in {vhost!r} with {format_count(found.bindings, 'binding')}"
     if found.type == DELAYED_EXCHANGE_TYPE:
-        what += f" and {total_text([found.delayed], 'delayed message')}"
+        what += f" and {format_total_count([found.delayed], 'delayed message')}"
     queues = await admin.list_messaging_queues(vhost=vhost)
     if users := [repr(e.name) for e in queues if e.arguments.get("x-dead-letter-exchange") == name]:
         what += f" (without it, the dead letters of {join_first_few(users)} are dropped)"

@@ -93,7 +93,7 @@ async def find_exchange_or_queue(
     )
 
 
-def messaging_row(description: Any) -> dict[str, Any]:
+def description_to_row(description: Any) -> dict[str, Any]:
     """Convert the description of an exchange, a queue or a similar object into an output row.
 
     Fields such as `durable` and `auto_delete` are summarized in the column `flags`. In a table, the
@@ -121,11 +121,11 @@ def print_listing(
     The table has a `problems` column only if one of the objects has a problem.
     """
     problems = ["problems"] * any(getattr(each, "problems", None) for each in found)
-    rows = list(map(messaging_row, found))
+    rows = list(map(description_to_row, found))
     print_rows(rows, output, none=f"there are no {noun}", columns=[*columns, *problems])
 
 
-def total_text(counts: Sequence[int | None], noun: str) -> str:
+def format_total_count(counts: Sequence[int | None], noun: str) -> str:
     """Format the sum of `counts`, such as "at least 3 messages". None stands for an unknown count."""
     total = sum(each or 0 for each in counts)
     if None not in counts:

@@ -15,8 +15,8 @@ from streamlog.cli.messaging.options import (
     VhostFilterOption,
     VhostOption,
     confirm_or_preview,
+    description_to_row,
     find_exchange_or_queue,
-    messaging_row,
     note_unreachable_nodes,
     parse_amqp_arguments,
     print_declaration_result,
@@ -58,12 +58,14 @@ async def describe_queue(
     output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Show a queue with its bindings and consumers."""
-    row = messaging_row(
+    row = description_to_row(
         queue := await find_exchange_or_queue(QUEUE, admin.list_messaging_queues, vhost, name)
     )
-    bound = list(map(messaging_row, await admin.list_bindings(vhost=vhost, kind=QUEUE, name=name)))
+    bound = list(
+        map(description_to_row, await admin.list_bindings(vhost=vhost, kind=QUEUE, name=name))
+    )
     listing = await admin.list_consumers(vhost=vhost, queue=name)
-    consumers = list(map(messaging_row, listing.items))
+    consumers = list(map(description_to_row, listing.items))
     parts = [
         format_table([row], _COLUMNS),
         format_table([row], ("node_id", "topic", "owner", "exclusive_to", "arguments")),

@@ -10,9 +10,9 @@ from streamlog.cli.command import CliCommand, CommandGroup
 from streamlog.cli.messaging.options import (
     PreviewFlag,
     confirm_or_preview,
-    messaging_row,
+    description_to_row,
+    format_total_count,
     print_declaration_result,
-    total_text,
 )
 from streamlog.cli.names import unknown_name_hint
 from streamlog.cli.options import YesFlag
@@ -36,7 +36,7 @@ async def list_vhosts(admin: Admin, output: OutputOption = OutputFormat.TABLE) -
     """
     rows = [
         {
-            **messaging_row(each),
+            **description_to_row(each),
             "topic_prefix": stored_name(each.name, ""),
             "exchange_prefix": exchange_resource(each.name, ""),
         }
@@ -94,7 +94,7 @@ async def _message_count_text(admin: Admin, vhost: VirtualHost) -> str:
     counts += [each.delayed for each in exchanges]
     if len(queues) < vhost.queues or len(exchanges) < vhost.exchanges:
         counts.append(None)  # The user may not describe all of them.
-    return total_text(counts, "message")
+    return format_total_count(counts, "message")
 
 
 COMMANDS = CommandGroup(

@@ -11,7 +11,7 @@ from streamlog.cli.completion import complete_topics
 from streamlog.cli.messaging.options import (
     VhostFilterOption,
     VhostOption,
-    messaging_row,
+    description_to_row,
     print_declaration_result,
 )
 from streamlog.cli.output import OutputFormat, OutputOption, print_note, print_result, print_rows
@@ -102,7 +102,7 @@ async def list_bindings(
     admin: Admin, vhost: VhostFilterOption = None, output: OutputOption = OutputFormat.TABLE
 ) -> None:
     """List the bindings between MQTT and topics."""
-    rows = list(map(messaging_row, await admin.list_mqtt_bindings(vhost=vhost)))
+    rows = list(map(description_to_row, await admin.list_mqtt_bindings(vhost=vhost)))
     print_rows(rows, output, none="no topic is bound to MQTT; 'streamlog mqtt bind' binds one")
 
 

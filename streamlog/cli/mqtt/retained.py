@@ -13,7 +13,7 @@ from streamlog.cli.messaging.options import (
     VhostFilterOption,
     VhostOption,
     confirm_or_preview,
-    messaging_row,
+    description_to_row,
 )
 from streamlog.cli.options import YesFlag
 from streamlog.cli.output import OutputFormat, OutputOption, format_table, print_result, print_rows
@@ -94,7 +94,10 @@ def _no_match_text(topic_filter: str) -> str:
 def _retained_row(message: RetainedMessage) -> dict[str, Any]:
     data = message.payload
     text = data.decode(errors="backslashreplace") + "…" * (len(data) < message.size_bytes)
-    return messaging_row(message) | {"payload": text, "payload_base64": b64encode(data).decode()}
+    return description_to_row(message) | {
+        "payload": text,
+        "payload_base64": b64encode(data).decode(),
+    }
 
 
 COMMANDS = CommandGroup(

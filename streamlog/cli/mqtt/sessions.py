@@ -12,7 +12,7 @@ from streamlog.cli.messaging.options import (
     VhostFilterOption,
     VhostOption,
     confirm_or_preview,
-    messaging_row,
+    description_to_row,
 )
 from streamlog.cli.options import YesFlag
 from streamlog.cli.output import (
@@ -62,7 +62,7 @@ async def list_sessions(
     found = await admin.list_mqtt_sessions(vhost=vhost, user=owner, only_full=full)
     none = f"there are no {'such ' if vhost or owner or full else ''}MQTT sessions"
     columns = (*_COLUMNS, "subscriptions", "expires_at_ms")
-    print_rows(list(map(_session_row, found)), output, none=none, columns=columns)
+    print_rows(list(map(_session_table_row, found)), output, none=none, columns=columns)
 
 
 async def describe_session(
@@ -73,7 +73,7 @@ async def describe_session(
     output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Show a session with its subscriptions."""
-    row = _session_row(session := await _find_session(admin, vhost, owner, client_id))
+    row = _session_table_row(session := await _find_session(admin, vhost, owner, client_id))
     filters = [{"subscription": text, "qos": qos} for text, qos in session.subscriptions.items()]
     parts = (
         format_table([row], _COLUMNS),
@@ -124,8 +124,8 @@ async def _find_session(admin: Admin, vhost: str, owner: str | None, client_id: 
     )
 
 
-def _session_row(session: MqttSession) -> dict[str, Any]:
-    return messaging_row(session) | {
+def _session_table_row(session: MqttSession) -> dict[str, Any]:
+    return description_to_row(session) | {
         "node_id": session.node_id or Cell(0, None),
         "subscriptions": Cell(session.subscriptions, len(session.subscriptions)),
         "expiry_ms": Cell(None, "never") if session.expiry_ms is None else session.expiry_ms,

@@ -52,7 +52,9 @@ def show_settings(
     resolved = resolve_settings(settings_from_options(settings), os.environ, config)
     for note in unknown_variable_notes(os.environ):
         typer.echo(f"note: {note}", err=True)
-    chosen = [each for each in resolved.settings.values() if each.is_changed or not changed]
+    chosen = [
+        each for each in resolved.settings.values() if each.differs_from_default or not changed
+    ]
     if output is OutputFormat.JSON:
         print_json(
             [

@@ -16,14 +16,14 @@ import typer
 from streamlog.cli.command import CliCommand
 from streamlog.cli.console import CONSOLE_EXTRA, serving_console
 from streamlog.cli.gateway import pubsub
-from streamlog.cli.http_endpoint import HttpEndpoint, missing_extra_hint
-from streamlog.cli.node.dev_profile import add_profile, remove_profiles
+from streamlog.cli.http_endpoint import HttpEndpoint, install_hint_if_missing
+from streamlog.cli.node.dev_profile import add_dev_profile, remove_dev_profiles
 from streamlog.cli.node.dev_protocols import (
     OPTIONAL_PROTOCOLS_TEXT,
     PUBSUB,
     chosen_protocols,
     first_ports,
-    listener_lines,
+    listener_startup_lines,
 )
 from streamlog.cli.options import number_option
 from streamlog.cli.output import format_count, print_note
@@ -31,7 +31,7 @@ from streamlog.cli.schemas.serve import EXTRA as REGISTRY_EXTRA
 from streamlog.cli.schemas.serve import serving_registry
 from streamlog.model.command_failure import CommandFailed
 from streamlog.model.hosts import PORT_MAX
-from streamlog.tools.dev_cluster.client_warnings import ClientWarnings
+from streamlog.tools.dev_cluster.client_warnings import KafkaClientWarningReader
 from streamlog.tools.dev_cluster.existing_cluster import nodes_to_start, should_start_secure
 from streamlog.tools.local_cluster import ADMIN, HOST, LocalCluster
 
@@ -141,16 +141,16 @@ def _run_until_stopped(
         first_ports=wanted,
         defaults=KAFKA_LIKE_DEFAULTS,
     )
-    warnings = ClientWarnings(map(cluster.log_of, cluster.addresses))
+    warnings = KafkaClientWarningReader(map(cluster.log_of, cluster.addresses))
 
     async def start() -> None:
         await cluster.start()
         if secure:
             from streamlog.client import ClientError
-            from streamlog.tools.dev_cluster.api_key import provide_api_key
+            from streamlog.tools.dev_cluster.api_key import ensure_admin_api_key
 
             try:
-                await provide_api_key(cluster)
+                await ensure_admin_api_key(cluster)
             except ClientError as error:  # The cluster is usable without a key.
                 print_note(f"could not create an API key with {cluster.password_file}: {error}")
 
@@ -171,8 +171,8 @@ def _run_until_stopped(
                 await asyncio.wait([starting, stopping], return_when=first)
             if starting.done():
                 starting.result()
-                remove_profiles(cluster)
-                profile = add_profile(cluster) if secure else None
+                remove_dev_profiles(cluster)
+                profile = add_dev_profile(cluster) if secure else None
                 async with AsyncExitStack() as stack:
                     lines = [
                         await serve_console(cluster, port + 3 * nodes, stack),
@@ -187,7 +187,7 @@ def _run_until_stopped(
                     typer.echo("stopping")
         finally:
             if profile:
-                remove_profiles(cluster)
+                remove_dev_profiles(cluster)
             for waiter in (starting, stopping):
                 waiter.cancel()
             await asyncio.wait([starting, stopping])
@@ -198,7 +198,7 @@ def _run_until_stopped(
 
 async def serve_console(cluster: LocalCluster, port: int, stack: AsyncExitStack) -> str:
     """Serve the web console until `stack` closes. Return the start-up line with its URL."""
-    if lacking := missing_extra_hint(*CONSOLE_EXTRA):
+    if lacking := install_hint_if_missing(*CONSOLE_EXTRA):
         return f"No console, because {lacking}"
     url = await _start_server(serving_console, cluster, port, stack)
     login = f"  (log in as {ADMIN}; the password's file is below)" if cluster.secure else ""
@@ -207,7 +207,9 @@ async def serve_console(cluster: LocalCluster, port: int, stack: AsyncExitStack)
 
 async def serve_registry(cluster: LocalCluster, port: int, stack: AsyncExitStack) -> str:
     """Serve the registry's REST API until `stack` closes. Return the start-up line with its URL."""
-    if lacking := missing_extra_hint(REGISTRY_EXTRA, "fastavro"):  # The nodes need the parsers.
+    if lacking := install_hint_if_missing(
+        REGISTRY_EXTRA, "fastavro"
+    ):  # The nodes need the parsers.
         return f"No schema registry, because {lacking}"
     url = await _start_server(serving_registry, cluster, port, stack)
     taken = "" if url.endswith(f":{port}") else f"  (port {port} is not available)"
@@ -218,7 +220,7 @@ async def serve_registry(cluster: LocalCluster, port: int, stack: AsyncExitStack
 async def serve_pubsub(cluster: LocalCluster, port: int, stack: AsyncExitStack) -> str:
     """Serve Google Pub/Sub until `stack` closes. Return the start-up lines that say how to connect."""
     try:
-        pubsub.require_pubsub()
+        pubsub.require_pubsub_extra()
     except CommandFailed as lacking:
         return f"No Google Pub/Sub, because {lacking}"
     if any(f"{HOST}:{port}" in each.values() for each in cluster.listeners.values()):
@@ -276,7 +278,7 @@ def startup_text(cluster: LocalCluster, profile: str | None) -> str:
             *(f"  node {node}  {address}" for node, address in nodes.items()),
             f"Kafka's clients: bootstrap.servers={cluster.kafka_bootstrap}",
             *([f"  {KAFKA_LOGIN_PROPERTIES} ssl.ca.location={ca}"] if cluster.secure else []),
-            *listener_lines(cluster, target),
+            *listener_startup_lines(cluster, target),
             "Metrics, in the order of the nodes (/healthz and /readyz are there too):",
             *(f"  http://{address}/metrics" for address in cluster.operations.values()),
             *(login_lines if cluster.secure else []),
@@ -295,7 +297,7 @@ def startup_text(cluster: LocalCluster, profile: str | None) -> str:
 
 
 async def monitor_nodes(
-    cluster: LocalCluster, stop: asyncio.Event, warnings: ClientWarnings
+    cluster: LocalCluster, stop: asyncio.Event, warnings: KafkaClientWarningReader
 ) -> None:
     """Print the nodes' warnings and exits until `stop` is set. Raises CommandFailed if all nodes exit."""
     watched = list(cluster.addresses)

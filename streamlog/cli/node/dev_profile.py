@@ -20,7 +20,7 @@ from streamlog.tools.local_cluster import LocalCluster
 PROFILE_PREFIX: Final = "streamlog-dev-"
 
 
-def add_profile(cluster: LocalCluster) -> str | None:
+def add_dev_profile(cluster: LocalCluster) -> str | None:
     """Save a profile with the dev cluster's addresses and admin login, and return the profile's name.
 
     Return None if the profiles file cannot be written.
@@ -41,7 +41,7 @@ def add_profile(cluster: LocalCluster) -> str | None:
     return name
 
 
-def remove_profiles(cluster: LocalCluster) -> None:
+def remove_dev_profiles(cluster: LocalCluster) -> None:
     """Remove the profiles that `streamlog dev` saved for this cluster's addresses.
 
     This includes profiles that an earlier run left behind when it was killed.

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 from difflib import get_close_matches
 from typing import Final
 
-from streamlog.cli.gateway.pubsub import require_pubsub
+from streamlog.cli.gateway.pubsub import require_pubsub_extra
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.settings.address import AMQP, GRPC, KAFKA, SERVICEBUS, port_of
 from streamlog.model.settings.listener_protocols import APIS, MESSAGING_PORTS, PROTOCOLS
@@ -33,7 +33,7 @@ def chosen_protocols(options: Iterable[str]) -> list[str]:
                 EXIT_USAGE,
             )
     if PUBSUB in names:  # With `all`, a missing extra is only mentioned.
-        require_pubsub()
+        require_pubsub_extra()
     return [name for name in _KNOWN_PROTOCOLS if name in (*ALWAYS_SERVED, *names) or ALL in names]
 
 
@@ -57,7 +57,7 @@ def first_ports(nodes: int, start: int | None) -> dict[str, int]:
     return {name: start + index * nodes for index, name in enumerate(MESSAGING_PORTS)}
 
 
-def listener_lines(cluster: LocalCluster, target: str) -> Iterator[str]:
+def listener_startup_lines(cluster: LocalCluster, target: str) -> Iterator[str]:
     """Yield the lines of the start-up text that give the URLs of the messaging listeners.
 
     `target` holds the connection options, such as `--bootstrap`, to show in example commands.

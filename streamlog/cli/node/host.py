@@ -20,8 +20,11 @@ from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.node import NODE_SETTINGS, NodeConfig
 from streamlog.model.settings.setting import BooleanSetting
-from streamlog.node.process.host_plan import has_run, node_data_directory, plan_host
-from streamlog.node.process.resolved_settings import additional_file_problems, resolve_settings
+from streamlog.node.process.host_plan import has_node_identity, node_data_directory, plan_host_nodes
+from streamlog.node.process.resolved_settings import (
+    file_problems_of_additional_nodes,
+    resolve_settings,
+)
 from streamlog.node.process.setting_names import setting_flag
 
 _HOST_WIDE_SETTINGS: Final = (
@@ -48,20 +51,22 @@ class ServerInvocation:
     stop_with_input: bool
 
     def read_config(self) -> NodeConfig:
-        """Merge the options, environment variables and configuration file anew. Raises CommandFailed."""
+        """Merge the options, environment variables and configuration file again. Raises CommandFailed."""
         return resolve_settings(self.settings, os.environ, self.file).config
 
-    def plan_nodes(self, host: NodeConfig) -> list[NodeConfig]:
+    def plan_node_configs(self, host: NodeConfig) -> list[NodeConfig]:
         """Derive the settings of each node to run on this host from the host's. Raises CommandFailed."""
         try:
-            return plan_host(host, self.data_directory)
+            return plan_host_nodes(host, self.data_directory)
         except StreamlogError as error:
             raise CommandFailed(error.message, EXIT_USAGE) from error
         except OSError as error:
             raise CommandFailed(f"cannot read {error.filename}: {error.strerror}") from error
 
 
-def run_host(invocation: ServerInvocation, host: NodeConfig, nodes: Sequence[NodeConfig]) -> None:
+def run_supervised_nodes(
+    invocation: ServerInvocation, host: NodeConfig, nodes: Sequence[NodeConfig]
+) -> None:
     """Run each node of this host as a child process, until a signal stops them. Raises CommandFailed."""
     from streamlog.adapters import process
     from streamlog.node.process.logs import ProcessLogging
@@ -70,7 +75,7 @@ def run_host(invocation: ServerInvocation, host: NodeConfig, nodes: Sequence[Nod
     if invocation.file and (not invocation.file.is_file() or invocation.file == Path("/dev/stdin")):
         why = "each of several processes reads the configuration"
         raise CommandFailed(f"{invocation.file} must be a regular file, because {why}", EXIT_USAGE)
-    if problems := additional_file_problems(nodes):
+    if problems := file_problems_of_additional_nodes(nodes):
         raise CommandFailed(problems[0], EXIT_USAGE)
     command = _common_command_line(invocation, nodes)
     children = []
@@ -78,7 +83,9 @@ def run_host(invocation: ServerInvocation, host: NodeConfig, nodes: Sequence[Nod
         directory = node_data_directory(invocation.data_directory, index, node.node_id)
         own = [*command, f"--process-index={index}", f"--data-dir={directory}"]
         children.append(
-            SupervisedNode(node.node_id, own, directory, index > 0 and not has_run(directory))
+            SupervisedNode(
+                node.node_id, own, directory, index > 0 and not has_node_identity(directory)
+            )
         )
 
     def reload(supervisor: NodeSupervisor) -> None:

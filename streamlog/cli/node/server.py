@@ -11,9 +11,9 @@ from typing import Annotated, Any
 
 import typer
 
-from streamlog.cli.node.host import ServerInvocation, run_host
+from streamlog.cli.node.host import ServerInvocation, run_supervised_nodes
 from streamlog.cli.node.settings import settings_from_options, with_setting_options
-from streamlog.cli.options import examples_help
+from streamlog.cli.options import format_help_examples
 from streamlog.model.command_failure import EXIT_FAILED, EXIT_USAGE, CommandFailed
 from streamlog.model.settings.node import NodeConfig
 from streamlog.node.process.host_plan import EXIT_REMOVED, derive_node_configs
@@ -38,7 +38,7 @@ def register(application: typer.Typer) -> None:
     application.command(
         "server",
         context_settings={"allow_extra_args": True},  # `server` explains them in its error.
-        epilog=examples_help(
+        epilog=format_help_examples(
             "streamlog server --new-cluster",
             "streamlog server --node-id 2 --bind 127.0.0.1:9093 --controllers 1@127.0.0.1:9092",
             "streamlog server --config node.toml",
@@ -90,9 +90,9 @@ def server(
             "1@HOST:PORT",
             EXIT_USAGE,
         )
-    _check_choice("--log-format", log_format, LOG_FORMATS)
+    _check_option_value_allowed("--log-format", log_format, LOG_FORMATS)
     refuse_cluster_directory(data_dir)
-    _check_choice("--log-level", log_level, LOG_LEVELS)
+    _check_option_value_allowed("--log-level", log_level, LOG_LEVELS)
     invocation = ServerInvocation(
         settings_from_options(settings), config, data_dir, log_format, log_level, stop_with_input
     )
@@ -102,8 +102,8 @@ def server(
         return host if process_index is None else derive_node_configs(host)[process_index]
 
     first = read()
-    if process_index is None and len(nodes := invocation.plan_nodes(first)) > 1:
-        run_host(invocation, first, nodes)
+    if process_index is None and len(nodes := invocation.plan_node_configs(first)) > 1:
+        run_supervised_nodes(invocation, first, nodes)
     else:
         run_node(invocation, first, read, is_supervised=process_index is not None)
 
@@ -155,14 +155,14 @@ def run_node(
     try:
         process.run_event_loop(main)
     except NodeFatalError as error:
-        code = EXIT_REMOVED if is_supervised and error.was_removed else EXIT_FAILED
+        code = EXIT_REMOVED if is_supervised and error.was_node_removed else EXIT_FAILED
         raise CommandFailed(str(error), code) from error
     finally:
         deadline.cancel()
         logs.close()
 
 
-def _check_choice(option: str, value: str, allowed: tuple[str, ...]) -> None:
+def _check_option_value_allowed(option: str, value: str, allowed: tuple[str, ...]) -> None:
     if value not in allowed:
         raise CommandFailed(
             f"{option} = {value!r} is not allowed: one of {', '.join(allowed)}", EXIT_USAGE

@@ -20,10 +20,14 @@ from streamlog.model.settings.setting import (
     field_name_of,
     format_for_display,
 )
-from streamlog.node.process.setting_names import setting_flag, setting_text, setting_variable
+from streamlog.node.process.setting_names import (
+    format_setting_value,
+    setting_environment_variable,
+    setting_flag,
+)
 
 
-def setting_parameter(setting: Setting[Any]) -> inspect.Parameter:
+def typer_parameter_for_setting(setting: Setting[Any]) -> inspect.Parameter:
     """Return the function parameter from which typer builds the option for a node setting.
 
     The parameter's default is None, which means that the option was not given.
@@ -34,7 +38,7 @@ def setting_parameter(setting: Setting[Any]) -> inspect.Parameter:
         metavar=None if isinstance(setting, BooleanSetting) else f"<{setting.unit or 'text'}>",
         help=f"{setting.documentation} Allowed: {setting.allowed_values}."
         + (f" Default: {shown}." if shown else "")
-        + f" [env var: {setting_variable(setting.key)}]",
+        + f" [env var: {setting_environment_variable(setting.key)}]",
         show_default=False,
     )
     kind: Any = bool if isinstance(setting, BooleanSetting) else str
@@ -46,9 +50,9 @@ def setting_parameter(setting: Setting[Any]) -> inspect.Parameter:
     )
 
 
-def setting_parameters() -> list[inspect.Parameter]:
+def typer_parameters_for_settings() -> list[inspect.Parameter]:
     """Return the function parameters from which typer builds one option for each node setting."""
-    return [setting_parameter(setting) for setting in NODE_SETTINGS.values()]
+    return [typer_parameter_for_setting(setting) for setting in NODE_SETTINGS.values()]
 
 
 def with_setting_options(command: Callable[..., None]) -> Callable[..., None]:
@@ -63,11 +67,11 @@ def with_setting_options(command: Callable[..., None]) -> Callable[..., None]:
         command(**values)
 
     wrapped.__doc__ = command.__doc__
-    wrapped.__signature__ = inspect.Signature([*own, *setting_parameters()])  # type: ignore[attr-defined]
+    wrapped.__signature__ = inspect.Signature([*own, *typer_parameters_for_settings()])  # type: ignore[attr-defined]
     return wrapped
 
 
 def settings_from_options(values: Mapping[str, Any]) -> dict[str, str]:
     """Return the node settings that were given on the command line, as {setting key: text}."""
     found = {key: values.get(field_name_of(key)) for key in NODE_SETTINGS}
-    return {key: setting_text(value) for key, value in found.items() if value is not None}
+    return {key: format_setting_value(value) for key, value in found.items() if value is not None}

@@ -173,7 +173,7 @@ async def set_maintenance(
     if wait and not dry_run:
         with with_error_advice(PERMISSION_DENIED=WAIT_DENIED_ADVICE):
             await poll_until_done(
-                lambda: _first_remaining_leadership(admin, nodes),
+                lambda: _describe_first_remaining_leader(admin, nodes),
                 timeout_s=timeout,
                 afterwards="if it stops now, other nodes take over after an election",
             )
@@ -203,18 +203,18 @@ async def _describe_selected_nodes(admin: Admin, nodes: NodeSelection) -> list[N
     return [node for node in cluster.nodes if node.node_id in nodes.node_ids]
 
 
-async def _first_remaining_leadership(admin: Admin, nodes: NodeSelection) -> str | None:
+async def _describe_first_remaining_leader(admin: Admin, nodes: NodeSelection) -> str | None:
     """Find the first of the nodes that still leads partitions or the metadata, and say what it leads.
 
     Return None if all of the nodes have handed over their leadership.
     """
     for node_id in nodes.node_ids:
-        if remaining := await _remaining_leadership(admin, node_id):
+        if remaining := await _describe_remaining_leadership(admin, node_id):
             return remaining
     return None
 
 
-async def _remaining_leadership(admin: Admin, node_id: int) -> str | None:
+async def _describe_remaining_leadership(admin: Admin, node_id: int) -> str | None:
     """Return a text that lists the partitions and metadata that the node still leads, or None.
 
     A partition or the metadata is listed only if another active node could become its leader.
@@ -266,7 +266,7 @@ async def _return_to_service(
         if present not in {ended_condition, "active"}:
             command = "undrain" if present == "draining" else "maintenance"
             raise CommandFailed(
-                f"{nodes} is not {_condition_text(ended_condition)}, it is {_condition_text(present)}:"
+                f"{nodes} is not {_node_condition_text(ended_condition)}, it is {_node_condition_text(present)}:"
                 f" streamlog node {command} {nodes.host or nodes.first}{'' if command == 'undrain' else ' off'}"
             )
         await admin.return_to_service(nodes.first, validate_only=dry_run, whole_host=nodes.is_host)
@@ -280,7 +280,7 @@ async def _return_to_service(
     )
 
 
-def _condition_text(condition: str) -> str:
+def _node_condition_text(condition: str) -> str:
     return "drained" if condition == "draining" else f"in {condition}"
 
 

@@ -162,14 +162,14 @@ def _force_recover(
                 raise CommandFailed(f"--confirm is {consent!r}, and must be {name!r}", EXIT_USAGE)
             _refuse_if_better_replica(survivors, passed_over)
             if not yes or consent is None:
-                echo("\n".join(_recovery_lines(what, planned, survivors)), err=True)
+                echo("\n".join(_recovery_summary_lines(what, planned, survivors)), err=True)
             node_id = planned.survivor.node_id
             await confirm(
                 f"continue with node {node_id} alone, and lose the data that only the others had?",
                 yes=yes,
             )
             if consent is None:
-                await _confirm_by_name(name)
+                await _confirm_by_typing_name(name)
             _print_result(what, name, await ask(address, name), survivors, output)
             afterwards = (
                 "replace the lost replicas: streamlog partition move "
@@ -183,7 +183,7 @@ def _force_recover(
     run_command(work(), target)
 
 
-async def _confirm_by_name(name: str) -> None:
+async def _confirm_by_typing_name(name: str) -> None:
     """Make the user type `name`, as the second confirmation of a forced recovery.
 
     Raises CommandFailed if there is no terminal, and typer.Abort if the user types another name.
@@ -203,7 +203,7 @@ def _refuse_if_better_replica(survivors: SurvivorComparison, passed_over: Collec
 
     Replicas on the nodes that `--pass-over` names are ignored.
     """
-    against = survivors.objections(passed_over)
+    against = survivors.replicas_unsafe_to_discard(passed_over)
     if not against:
         return
     chosen, (best, _) = survivors.chosen, against[0]
@@ -222,7 +222,9 @@ def _refuse_if_better_replica(survivors: SurvivorComparison, passed_over: Collec
     )
 
 
-def _recovery_lines(what: str, recovery: Recovery, survivors: SurvivorComparison) -> list[str]:
+def _recovery_summary_lines(
+    what: str, recovery: Recovery, survivors: SurvivorComparison
+) -> list[str]:
     """Return the lines that say which offsets a recovery keeps and loses, and which replicas remain."""
     survivor = recovery.survivor
     verb = "goes" if recovery.forced else "would go"
@@ -248,8 +250,8 @@ def _recovery_lines(what: str, recovery: Recovery, survivors: SurvivorComparison
     ]
     if survivors.others:
         lines.append("replicas that are left, best first:")
-        for each in survivors.ranked():
-            note = "chosen" if each is survivors.chosen else survivors.objection_of(each)
+        for each in survivors.replicas_best_first():
+            note = "chosen" if each is survivors.chosen else survivors.reason_not_to_discard(each)
             lines.append(f"  node {each.node_id}: {each}" + (f" ({note})" if note else ""))
     lines += [
         f"of no use: the replica on node {node}: {why}" for node, why in survivors.unusable_nodes
@@ -287,10 +289,10 @@ def _print_result(
                 "end_term": each.end_term,
                 "end": each.end_offset,
                 "chosen": each is survivors.chosen,
-                "objection": survivors.objection_of(each) or None,
+                "objection": survivors.reason_not_to_discard(each) or None,
             }
-            for each in survivors.ranked()
+            for each in survivors.replicas_best_first()
         ],
         "silent": list(survivors.silent_node_ids),
     }
-    print_result("\n".join(_recovery_lines(what, recovery, survivors)), content, output)
+    print_result("\n".join(_recovery_summary_lines(what, recovery, survivors)), content, output)

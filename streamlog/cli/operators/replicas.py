@@ -81,7 +81,7 @@ class ClusterTotals:
         )
 
 
-def compute_totals(
+def compute_cluster_totals(
     topics: Iterable[TopicListing], replicas: Sequence[ReplicaDescription]
 ) -> ClusterTotals:
     """Compute the cluster's record count, size on disk and number of under-replicated partitions.

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 import typer
 
 from streamlog.cli.operators.cluster import node_rows
-from streamlog.cli.operators.replicas import compute_totals
+from streamlog.cli.operators.replicas import compute_cluster_totals
 from streamlog.cli.output import (
     OutputFormat,
     OutputOption,
@@ -22,7 +22,7 @@ from streamlog.model.command_failure import EXIT_FAILED
 from streamlog.tools.doctor import Severity
 from streamlog.tools.doctor.checks import run_checks
 from streamlog.tools.doctor.facts import TOPICS_SUBJECT, ClusterFacts
-from streamlog.tools.doctor.protection import ClusterProtection
+from streamlog.tools.doctor.protection import ClusterSecurityState
 
 if TYPE_CHECKING:
     from streamlog.client import Admin
@@ -61,11 +61,11 @@ async def show_cluster_status(admin: Admin, output: OutputOption = OutputFormat.
     moving = len(await admin.list_moves(progress=False))
     facts = await DoctorSurvey(admin, time.time_ns() // 1_000_000).nodes(cluster)
     findings = run_checks(facts)
-    protection = ClusterProtection.of(facts)
+    protection = ClusterSecurityState.of(facts)
     is_known = bool(facts.replicas or not facts.topics) and all(
         g.subject != TOPICS_SUBJECT for g in facts.gaps
     )
-    totals = compute_totals(facts.topics, facts.replicas) if is_known else None
+    totals = compute_cluster_totals(facts.topics, facts.replicas) if is_known else None
     rows = node_rows(cluster)
     for row in rows:
         health = facts.health.get(row["node"])
@@ -139,7 +139,7 @@ def _health_json(facts: ClusterFacts) -> dict[str, list[dict[str, Any]]]:
     }
 
 
-def _security_table(protection: ClusterProtection) -> list[str]:
+def _security_table(protection: ClusterSecurityState) -> list[str]:
     """Return a table of each node's TLS and authentication, as a list of one string.
 
     The list is empty if no node has a certificate or authentication.
@@ -159,7 +159,7 @@ def _security_table(protection: ClusterProtection) -> list[str]:
     return [format_table(rows)] if begun else []
 
 
-def _security_json(protection: ClusterProtection) -> dict[str, Any]:
+def _security_json(protection: ClusterSecurityState) -> dict[str, Any]:
     nodes = [
         {"node": n, **asdict(node)} for n, node in protection.nodes.items() if node is not None
     ]

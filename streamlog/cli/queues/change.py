@@ -9,8 +9,14 @@ import typer
 from streamlog.cli.completion import QueueArgument, complete_topics
 from streamlog.cli.confirm import confirm
 from streamlog.cli.options import PARTITIONS_MAX, DryRunFlag, YesFlag, number_option
-from streamlog.cli.output import OutputFormat, OutputOption, format_count, print_result, time_text
-from streamlog.cli.queues.describe import definition_text, queue_definition
+from streamlog.cli.output import (
+    OutputFormat,
+    OutputOption,
+    format_count,
+    format_utc_time,
+    print_result,
+)
+from streamlog.cli.queues.describe import format_queue_definition, queue_definition
 from streamlog.cli.queues.filters import FilterOptions
 from streamlog.cli.records.positions import parse_time
 from streamlog.cli.target import TargetCluster
@@ -189,7 +195,9 @@ async def alter_queue(
     )
     after = queue_definition(await admin.describe_queue(queue))
     after["settings"] = [row for row in after["settings"] if row["from"] == "queue"]
-    print_result(f"altered {queue}\n\n{definition_text(after)}", {"queue": queue, **after}, output)
+    print_result(
+        f"altered {queue}\n\n{format_queue_definition(after)}", {"queue": queue, **after}, output
+    )
 
 
 async def seek_queue(
@@ -213,7 +221,7 @@ async def seek_queue(
     """
     time_ms = parse_time("--to", to)
     await admin.describe_queue(queue)  # A misspelt name is reported before the question.
-    what = f"{queue} from {time_text(time_ms)}"
+    what = f"{queue} from {format_utc_time(time_ms)}"
     if not dry_run:
         await confirm(
             f"restart queue {what} at {target.bootstrap}, and drop its earlier messages?", yes=yes

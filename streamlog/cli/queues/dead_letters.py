@@ -20,14 +20,14 @@ from streamlog.cli.output import (
     align_columns,
     format_count,
     format_table,
+    format_utc_time,
     print_note,
     print_result,
-    time_text,
 )
 from streamlog.cli.queues.filters import FilterOptions
 from streamlog.cli.records.decoding import DisplayDecoder, NoDecodeFlag
 from streamlog.cli.records.positions import parse_time
-from streamlog.cli.records.printer import json_fields
+from streamlog.cli.records.printer import record_json_fields
 from streamlog.cli.target import TargetCluster
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.position_specs import TIME_FORMS_HELP
@@ -230,9 +230,9 @@ async def purge_dead_letters(
 
 
 async def _find_sqs_dead_letter_queue(admin: Admin, queue: str) -> SqsDeadLetterQueue | None:
-    from streamlog.client.queues.sqs_dead_letters import sqs_dead_letter_queue
+    from streamlog.client.queues.sqs_dead_letters import find_sqs_dead_letter_queue
 
-    return await sqs_dead_letter_queue(admin, queue)
+    return await find_sqs_dead_letter_queue(admin, queue)
 
 
 async def _note_sqs_dead_letter_queue(admin: Admin, queue: str, consequence: str) -> None:
@@ -290,7 +290,7 @@ async def _load_decoder(
 
 def _dead_letter_json(letter: Any, decoding: DisplayDecoder) -> dict[str, Any]:
     own = {name: getattr(letter, name) for name in ("id", "died_at_ms", "attempts", "error")}
-    return own | json_fields(letter, decoding)
+    return own | record_json_fields(letter, decoding)
 
 
 def _dead_letter_cells(
@@ -298,7 +298,7 @@ def _dead_letter_cells(
 ) -> dict[str, str | bytes | None]:
     return {
         "id": letter.id,
-        "died": time_text(letter.died_at_ms),
+        "died": format_utc_time(letter.died_at_ms),
         "from": f"{letter.topic}/{letter.partition}/{letter.offset}",
         "attempts": str(letter.attempts),
         "error": letter.error,

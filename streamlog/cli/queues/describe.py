@@ -19,12 +19,12 @@ from streamlog.cli.output import (
     OutputFormat,
     OutputOption,
     format_table,
+    format_utc_time,
     print_result,
     print_rows,
-    time_text,
 )
-from streamlog.cli.queues.filters import filter_text
-from streamlog.cli.transactions.holds import blocking_transactions_field, find_blocking_transactions
+from streamlog.cli.queues.filters import format_filter_as_options
+from streamlog.cli.transactions.holds import blocking_transactions_json, find_blocking_transactions
 from streamlog.cli.watching import INTERVAL_S_MAX, watch
 from streamlog.model.settings.queue import QUEUE_SETTINGS
 from streamlog.model.settings.setting import format_for_display
@@ -74,10 +74,10 @@ async def describe_queue(
     Dead letters are counted up to 1,000: 'waiting' have been neither redriven nor purged, and
     'not stored yet' are on their way to the dead-letter topic. Totals count from the queue's creation.
     """
-    from streamlog.client.queues.scheduled_count import scheduled_count
+    from streamlog.client.queues.scheduled_count import count_scheduled_messages
 
     details = await admin.describe_queue(queue)
-    scheduled = await scheduled_count(admin, details)
+    scheduled = await count_scheduled_messages(admin, details)
     waiting, in_sqs = await _count_dead_letters(admin, details)
     topics = {each.topic for each in details.bindings}
     holds = (
@@ -91,7 +91,7 @@ async def describe_queue(
         **queue_definition(details),
         "dead_letters_waiting": waiting,
         "scheduled": scheduled,
-        **blocking_transactions_field(holds),
+        **blocking_transactions_json(holds),
     }
     del content["name"]
     findings = [*([f"paused {details.paused}"] if details.paused else []), *details.problems]
@@ -100,7 +100,7 @@ async def describe_queue(
             f"the oldest message has used up {details.retention_used_percent}% of its retention"
         )
     owner = f", owned by {printable(details.owner)}" if details.owner else ""
-    created = time_text(details.created_at_ms)
+    created = format_utc_time(details.created_at_ms)
     head = [
         f"{queue}: {content['state']} on node {details.coordinator}, created {created}{owner}",
         *(f"! {printable(each)}" for each in findings),
@@ -121,7 +121,7 @@ async def describe_queue(
         counts,
         dead,
         format_table([content["totals"]]),
-        definition_text(content),
+        format_queue_definition(content),
     ]
     print_result("\n\n".join(parts), content, output)
 
@@ -135,13 +135,13 @@ async def _count_dead_letters(
     fails or times out.
     """
     from streamlog.client import ClientError
-    from streamlog.client.queues.sqs_dead_letters import sqs_dead_letter_queue
+    from streamlog.client.queues.sqs_dead_letters import find_sqs_dead_letter_queue
 
     if "dead.letter.topic" not in queue.settings:
         return 0, None
     try:
         async with asyncio.timeout(COUNT_TIMEOUT_S):
-            if in_sqs := await sqs_dead_letter_queue(admin, queue):
+            if in_sqs := await find_sqs_dead_letter_queue(admin, queue):
                 return in_sqs.messages, in_sqs
             return await admin.purge_dead_letters(
                 queue.name, limit=DEAD_LETTERS_COUNTED_MAX, validate_only=True
@@ -188,7 +188,7 @@ async def watch_queues(
         seen = {(q.name, q.created_at_ms): q for q in named or await admin.list_queues()}
         now_s = time.monotonic()
         rows = [
-            _queue_row(q, output) | _rate_cells(before.get(key), q, now_s - before_s)
+            _queue_row(q, output) | _message_rate_columns(before.get(key), q, now_s - before_s)
             for key, q in sorted(seen.items(), key=lambda each: -each[1].backlog)
         ]
         before = seen
@@ -199,10 +199,13 @@ async def watch_queues(
 
 
 def queue_definition(queue: QueueDescription) -> dict[str, Any]:
-    """Return a queue's bindings, labels and settings, for JSON and for `definition_text`."""
+    """Return a queue's bindings, labels and settings, for JSON and for `format_queue_definition`."""
     defaults = {key: each.format(each.default) for key, each in QUEUE_SETTINGS.items()}
     return {
-        "bindings": [{"topic": b.topic, "filter": filter_text(b) or None} for b in queue.bindings],
+        "bindings": [
+            {"topic": b.topic, "filter": format_filter_as_options(b) or None}
+            for b in queue.bindings
+        ],
         "labels": queue.labels,
         "settings": [
             {
@@ -215,7 +218,7 @@ def queue_definition(queue: QueueDescription) -> dict[str, Any]:
     }
 
 
-def definition_text(content: dict[str, Any]) -> str:
+def format_queue_definition(content: dict[str, Any]) -> str:
     """Format a queue's bindings, labels and settings as tables. `content` is from `queue_definition`."""
     labels = [{"label": k, "value": v} for k, v in content["labels"].items()]
     tables = content["bindings"], labels, content["settings"]
@@ -244,7 +247,7 @@ def _queue_row(queue: QueueDescription, output: OutputFormat) -> dict[str, Any]:
     return row | {name: f"<={row[name]}" for name, is_so in bounds.items() if is_so and row[name]}
 
 
-def _rate_cells(
+def _message_rate_columns(
     previous: QueueDescription | None, now: QueueDescription, seconds: float
 ) -> dict[str, Any]:
     if previous is None:

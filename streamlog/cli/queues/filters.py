@@ -23,7 +23,7 @@ _CONDITION_SYNTAX: Final = (
 _FLAGS_BY_FIELD: Final = {"all_of": "--header", "any_of": "--any-header", "none_of": "--not-header"}
 
 
-def _conditions_option(name: str, meaning: str) -> Any:
+def _header_condition_option(name: str, meaning: str) -> Any:
     return typer.Option(_FLAGS_BY_FIELD[name], metavar="CONDITION", help=meaning)
 
 
@@ -42,17 +42,18 @@ class FilterOptions(OptionGroup):
     ] = None
     all_of: Annotated[
         list[str] | None,
-        _conditions_option(
+        _header_condition_option(
             "all_of",
             f"A header condition that must hold; may be repeated. The forms are {_CONDITION_SYNTAX}.",
         ),
     ] = None
     any_of: Annotated[
         list[str] | None,
-        _conditions_option("any_of", "Header conditions of which at least one must hold."),
+        _header_condition_option("any_of", "Header conditions of which at least one must hold."),
     ] = None
     none_of: Annotated[
-        list[str] | None, _conditions_option("none_of", "Header conditions of which none may hold.")
+        list[str] | None,
+        _header_condition_option("none_of", "Header conditions of which none may hold."),
     ] = None
 
     def as_arguments(self) -> dict[str, Any]:
@@ -62,22 +63,22 @@ class FilterOptions(OptionGroup):
         """
         return {
             "key": self.key or "",
-            "all_of": list(map(_parse_condition, self.all_of or ())),
-            "any_of": list(map(_parse_condition, self.any_of or ())),
-            "none_of": list(map(_parse_condition, self.none_of or ())),
+            "all_of": list(map(_parse_header_condition, self.all_of or ())),
+            "any_of": list(map(_parse_header_condition, self.any_of or ())),
+            "none_of": list(map(_parse_header_condition, self.none_of or ())),
         }
 
 
-def filter_text(binding: Binding) -> str:
+def format_filter_as_options(binding: Binding) -> str:
     """Return the command-line options that would create the binding's filter."""
     words = ["--key", binding.key] if binding.key else []
     for name, flag in _FLAGS_BY_FIELD.items():
         for each in getattr(binding, name):
-            words += flag, _condition_text(each)
+            words += flag, _format_header_condition(each)
     return printable(shlex.join(words))
 
 
-def _parse_condition(text: str) -> HeaderCondition:
+def _parse_header_condition(text: str) -> HeaderCondition:
     from streamlog.client import HeaderCondition
 
     match re.split("([~^!<>]?=)", text, maxsplit=1):
@@ -95,7 +96,7 @@ def _parse_condition(text: str) -> HeaderCondition:
     raise CommandFailed(f"{text!r} is not a valid condition; use {_CONDITION_SYNTAX}", EXIT_USAGE)
 
 
-def _condition_text(each: HeaderCondition) -> str:
+def _format_header_condition(each: HeaderCondition) -> str:
     for sign, value in (("=", each.equals), ("^=", each.prefix)):
         if value is not None:
             return f"{each.name}{sign}{printable(value)}"

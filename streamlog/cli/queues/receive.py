@@ -17,7 +17,7 @@ from streamlog.cli.completion import QueueArgument
 from streamlog.cli.options import number_option, timeout_option
 from streamlog.cli.output import json_line, print_note
 from streamlog.cli.records.decoding import DisplayDecoder, NoDecodeFlag
-from streamlog.cli.records.printer import json_fields, template_printer
+from streamlog.cli.records.printer import make_template_printer, record_json_fields
 from streamlog.cli.remote import command_call_policy, new_admin_client, run_command
 from streamlog.cli.target import TargetCluster
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
@@ -86,7 +86,7 @@ def receive_messages(
     decoding = DisplayDecoder(None if no_decode else partial(new_admin_client, target))
     printer: Printer = partial(_message_json_line, decoding)
     if output is ReceiveOutputFormat.TEXT:
-        printer = template_printer(template or r"%v\n", decoding)
+        printer = make_template_printer(template or r"%v\n", decoding)
 
     async def work() -> int:
         from streamlog.client import Queue
@@ -137,6 +137,8 @@ async def _print_and_settle_batch(
 
 def _message_json_line(decoding: DisplayDecoder, message: Any) -> bytes:
     return (
-        json_line({**json_fields(message, decoding), "deliveries": message.deliveries}).encode()
+        json_line(
+            {**record_json_fields(message, decoding), "deliveries": message.deliveries}
+        ).encode()
         + b"\n"
     )

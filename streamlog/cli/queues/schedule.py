@@ -85,7 +85,7 @@ def schedule_record(
     """Schedule a record for later, and print its id."""
     of_key = schema_options.for_key()
     of_value = schema_options.for_value()
-    options = _parse_due_options(delay, at) | {
+    options = _parse_delay_or_due_time(delay, at) | {
         "headers": [parse_header(text) for text in header or []]
     }
     id_ = secrets.token_hex(16) if message_id is None else message_id
@@ -129,9 +129,9 @@ def list_scheduled(
     found, total, problem, decoding = _run_with_client(target, fetch_pages)
     text = f"nothing is scheduled for {topic}"
     if found:
-        rows = [_table_row(each, decoding) for each in found]
+        rows = [_scheduled_message_row(each, decoding) for each in found]
         text = f"{format_table(rows)}\n{len(found):,} of {format_count(total, 'message')}"
-    messages = [_json_fields(each, decoding) for each in found]
+    messages = [_scheduled_message_json(each, decoding) for each in found]
     print_result(text, {"messages": messages, "total": total, "problem": problem}, output)
     if problem:
         print_note(f"due messages are waiting: {problem}")
@@ -158,7 +158,7 @@ def reschedule_message(
     output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Change a message's due time, unless it is too late."""
-    due = _parse_due_options(delay, at)
+    due = _parse_delay_or_due_time(delay, at)
     if not _run_with_client(target, lambda client: client.reschedule(topic, id_, **due)):
         raise _not_pending_error(topic, id_)
     print_result(f"moved {id_}", {"topic": topic, "id": id_}, output)
@@ -174,7 +174,7 @@ def _run_with_client(
     return run_command(work(), target)
 
 
-def _parse_due_options(delay: str | None, at: str | None) -> dict[str, Any]:
+def _parse_delay_or_due_time(delay: str | None, at: str | None) -> dict[str, Any]:
     if at is not None and delay is None:
         if (at_ms := parse_time("--at", at)) < time.time() * 1_000:
             raise CommandFailed(f"--at {at} has passed; --delay 0s is due at once", EXIT_USAGE)
@@ -195,13 +195,13 @@ def _not_pending_error(topic: str, id_: str) -> CommandFailed:
     )
 
 
-def _common_fields(message: ScheduledMessage) -> dict[str, Any]:
+def _id_due_time_and_state(message: ScheduledMessage) -> dict[str, Any]:
     state = "sending" if message.is_sending else "pending"
     return {"id": message.id, "due_at_ms": message.due_at_ms, "state": state}
 
 
-def _table_row(message: ScheduledMessage, decoding: DisplayDecoder) -> dict[str, Any]:
-    head = _common_fields(message) | {"owner": printable(message.owner.encode()) or None}
+def _scheduled_message_row(message: ScheduledMessage, decoding: DisplayDecoder) -> dict[str, Any]:
+    head = _id_due_time_and_state(message) | {"owner": printable(message.owner.encode()) or None}
     if message.held_reason:
         head["state"] = "held"
     return head | {
@@ -213,9 +213,9 @@ def _table_row(message: ScheduledMessage, decoding: DisplayDecoder) -> dict[str,
     }
 
 
-def _json_fields(message: ScheduledMessage, decoding: DisplayDecoder) -> dict[str, Any]:
+def _scheduled_message_json(message: ScheduledMessage, decoding: DisplayDecoder) -> dict[str, Any]:
     return {
-        **_common_fields(message),
+        **_id_due_time_and_state(message),
         "owner": message.owner,
         "held_reason": message.held_reason,
         **decoding.as_json_fields("key", message.key),

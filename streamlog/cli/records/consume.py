@@ -13,17 +13,17 @@ import typer
 from streamlog.cli.command import CliCommand
 from streamlog.cli.completion import complete_groups, complete_topics
 from streamlog.cli.options import PartitionsOption, number_option, template_fields_help
-from streamlog.cli.output import partitions_text, print_note
+from streamlog.cli.output import format_partition_list, print_note
 from streamlog.cli.records.decoding import DisplayDecoder, NoDecodeFlag
-from streamlog.cli.records.positions import group_start_policy, parse_range
+from streamlog.cli.records.positions import group_reset_policy, parse_position_range
 from streamlog.cli.records.printer import (
     TEMPLATE_FIELDS,
     Printer,
     StandardOutputSink,
-    escaped_on_terminal,
-    json_printer,
-    raw_printer,
-    template_printer,
+    format_raw_value,
+    format_record_as_json,
+    make_template_printer,
+    with_terminal_escaping,
 )
 from streamlog.cli.remote import command_call_policy, new_admin_client, run_command
 from streamlog.cli.target import TargetCluster
@@ -147,8 +147,8 @@ def consume(
         raise CommandFailed(
             "--partition cannot be combined with --group, which assigns the partitions", EXIT_USAGE
         )
-    wanted = parse_range("--from", start or ("end" if group is None else "start"))
-    no_position = group_start_policy(wanted) if group is not None else "earliest"
+    wanted = parse_position_range("--from", start or ("end" if group is None else "start"))
+    no_position = group_reset_policy(wanted) if group is not None else "earliest"
     if exit_at_end and wanted.until is None:
         wanted = PositionRange(wanted.start, PositionSpec("end"))
     decoding = DisplayDecoder(
@@ -169,7 +169,7 @@ def consume(
                 **target.client_arguments(),
                 # A bounded range must be read completely. An unbounded read skips deleted records.
                 below_start="earliest" if wanted.until is None else "error",
-                on_reset=note_reset,
+                on_reset=note_deleted_records,
                 rack=rack,
                 policy=command_call_policy(),
             ) as consumer,
@@ -200,10 +200,10 @@ def consume(
                 rack=rack,
                 no_position=no_position,
                 below_start="earliest",
-                on_reset=note_reset,
-                on_assigned=partial(note_assignment, "reads"),
-                on_revoked=partial(note_assignment, "gives up"),
-                on_lost=partial(note_assignment, "gives up"),
+                on_reset=note_deleted_records,
+                on_assigned=partial(note_assignment_change, "reads"),
+                on_revoked=partial(note_assignment_change, "gives up"),
+                on_lost=partial(note_assignment_change, "gives up"),
                 client_id=f"streamlog consume (pid {os.getpid()})",
                 policy=command_call_policy(),
             ) as consumer,
@@ -235,14 +235,16 @@ def _choose_printer(
         raise CommandFailed(f"--format works with -o text, not with -o {output}", EXIT_USAGE)
     match output:
         case ConsumeOutputFormat.JSON:
-            return escaped_on_terminal(partial(json_printer, decoding=decoding))
+            return with_terminal_escaping(partial(format_record_as_json, decoding=decoding))
         case ConsumeOutputFormat.RAW:
-            return escaped_on_terminal(raw_printer)
+            return with_terminal_escaping(format_raw_value)
         case ConsumeOutputFormat.TEXT:
-            return template_printer(DEFAULT_TEMPLATE if template is None else template, decoding)
+            return make_template_printer(
+                DEFAULT_TEMPLATE if template is None else template, decoding
+            )
 
 
-def note_reset(reset: PositionReset) -> None:
+def note_deleted_records(reset: PositionReset) -> None:
     """Report that records were deleted before they could be printed."""
     print_note(
         f"{reset.topic}/{reset.partition} now begins at offset {reset.to_offset}; "
@@ -251,13 +253,13 @@ def note_reset(reset: PositionReset) -> None:
     )
 
 
-def note_assignment(what: str, pairs: list[TopicPartition]) -> None:
+def note_assignment_change(what: str, pairs: list[TopicPartition]) -> None:
     """Tell a terminal's user which partitions this consumer gained or lost in a rebalance.
 
     This explains why the output pauses.
     """
     if pairs and sys.stderr.isatty():
-        print_note(f"this member {what} {partitions_text(sorted(pairs))}")
+        print_note(f"this member {what} {format_partition_list(sorted(pairs))}")
 
 
 COMMAND = CliCommand(

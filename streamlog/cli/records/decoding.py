@@ -46,11 +46,11 @@ class DisplayDecoder:
 
         `new_admin` creates the `Admin` that fetches schemas. Leaving the `async with` block closes it.
         """
-        self._new_admin = new_admin
+        self._admin_factory = new_admin
         self._admin: Admin | None = None
         self._decoder: LenientDecoder | None = None
         self._reported_schema_ids: set[int] = set()
-        self.decoded_parts = ["key", "value"]
+        self.record_fields_to_decode = ["key", "value"]
         """Which of "key" and "value" the output shows decoded."""
 
     async def __aenter__(self) -> Self:
@@ -62,9 +62,9 @@ class DisplayDecoder:
 
     async def load_schemas(self, records: Sequence[Any]) -> None:
         """Fetch the schemas of these records or messages."""
-        if self._new_admin is None:
+        if self._admin_factory is None:
             return
-        parts = (map(attrgetter(part), records) for part in self.decoded_parts)
+        parts = (map(attrgetter(part), records) for part in self.record_fields_to_decode)
         found = [data for part in parts for data in part if data and not data[0]]
         if not found:
             return
@@ -72,7 +72,7 @@ class DisplayDecoder:
             from streamlog.client.schemas.cache import SchemaCache
             from streamlog.client.schemas.decoding import LenientDecoder
 
-            self._admin = self._new_admin()
+            self._admin = self._admin_factory()
             self._decoder = LenientDecoder(SchemaCache(self._admin))
         await self._decoder.load(found)
 
@@ -86,7 +86,7 @@ class DisplayDecoder:
             return data
         if isinstance(decoded.value, str):
             return decoded.value.encode(errors="backslashreplace")
-        return json_bytes(decoded.value)
+        return to_json_bytes(decoded.value)
 
     def as_json(self, data: bytes | None) -> bytes:
         """Decode a key or value with its schema, and return it as JSON.
@@ -94,8 +94,8 @@ class DisplayDecoder:
         Data that cannot be decoded becomes a JSON string, and None becomes null.
         """
         if decoded := self._try_decode(data):
-            return json_bytes(decoded.value)
-        return json_bytes(None if data is None else data.decode(errors="replace"))
+            return to_json_bytes(decoded.value)
+        return to_json_bytes(None if data is None else data.decode(errors="replace"))
 
     def as_json_fields(self, name: str, data: bytes | None) -> dict[str, Any]:
         """Return the fields that represent a record's key or value in JSON output.
@@ -128,6 +128,6 @@ class DisplayDecoder:
         return None
 
 
-def json_bytes(content: Any) -> bytes:
+def to_json_bytes(content: Any) -> bytes:
     """Encode `content` as one line of JSON. Lone surrogates, which JSON may hold, are escaped."""
     return json.dumps(content, ensure_ascii=False).encode(errors="backslashreplace")

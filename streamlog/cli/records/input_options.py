@@ -20,7 +20,7 @@ from streamlog.tools.record_formats.template import unescape
 
 if TYPE_CHECKING:
     from streamlog.tools.record_formats.csv_input import CsvOptions
-    from streamlog.tools.record_formats.record_fields import RecordFields
+    from streamlog.tools.record_formats.record_fields import KeyAndTimestampFields
 
 _CSV_FORMATS: Final = {"csv": None, "tsv": "\t"}
 """Maps each tabular format to its delimiter, or to None if the delimiter is detected."""
@@ -111,7 +111,7 @@ class InputOptions:
     """The record parts, "key" and "value", that are to be encoded with a registered schema."""
 
     @property
-    def is_table(self) -> bool:
+    def is_csv_or_tsv(self) -> bool:
         """Whether the input is CSV or TSV."""
         return (self.template or "").lower() in _CSV_FORMATS
 
@@ -127,7 +127,7 @@ class InputOptions:
             raise _usage_error("--key-separator cannot contain a newline")
         return separator
 
-    def build_reader(
+    def build_splitter_and_parser(
         self, source: int, file: Path | None, note: Callable[[str], None]
     ) -> tuple[InputSplitter, Parser]:
         """Return a splitter and a parser for the input's format.
@@ -144,18 +144,18 @@ class InputOptions:
             CommandFailed: An option is wrong, or options contradict each other.
         """
         form = (self.template or "").lower()
-        self._check_combinations(form)
+        self._check_option_conflicts(form)
         if form in _CSV_FORMATS:
             from streamlog.tools.record_formats.csv_input import CsvInput
 
-            table = CsvInput(self._csv_options(form), self._record_fields(note), note)
+            table = CsvInput(self._csv_options(form), self._key_and_timestamp_fields(note), note)
             return table, table.parse
         splitter: InputSplitter
         parse: Parser
         if form in _JSON_FORMATS:
             from streamlog.tools.record_formats.json_input import JsonInput
 
-            fields = self._record_fields(note)
+            fields = self._key_and_timestamp_fields(note)
             are_records = False if fields.names else _JSON_FORMATS[form]
             splitter = objects = JsonInput(
                 fields,
@@ -186,7 +186,7 @@ class InputOptions:
             if getattr(self, name) is not None and getattr(self, name) is not False
         ]
 
-    def _check_combinations(self, form: str) -> None:
+    def _check_option_conflicts(self, form: str) -> None:
         if form and "%" not in form and form not in (*_CSV_FORMATS, *_JSON_FORMATS):
             raise _usage_error(
                 f"--format {self.template!r} is unknown; use {', '.join([*_CSV_FORMATS, *_JSON_FORMATS])}, or a"
@@ -216,16 +216,18 @@ class InputOptions:
             return parser.template_parser(self.template)
         return parser.value_parser(None if self.key is None else os.fsencode(self.key))
 
-    def _record_fields(self, note: Callable[[str], None]) -> RecordFields:
+    def _key_and_timestamp_fields(self, note: Callable[[str], None]) -> KeyAndTimestampFields:
         from streamlog.tools.record_formats.field_times import TimestampFieldParser
-        from streamlog.tools.record_formats.record_fields import RecordFields
+        from streamlog.tools.record_formats.record_fields import KeyAndTimestampFields
 
         times = None
         if self.timestamp_field is not None:
             times = TimestampFieldParser(
                 self.timestamp_field, self.timestamp_format, self.time_zone, note
             )
-        return RecordFields(self.key_field, times, time_is_optional=self.timestamp is not None)
+        return KeyAndTimestampFields(
+            self.key_field, times, time_is_optional=self.timestamp is not None
+        )
 
     def _csv_options(self, form: str) -> CsvOptions:
         from streamlog.tools.record_formats.csv_cells import ColumnType

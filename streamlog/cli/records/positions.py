@@ -40,11 +40,11 @@ _OFFSET_RANGE: Final = re.compile(
 )
 
 
-def parse_range(option: str, text: str, now_ms: int | None = None) -> PositionRange:
+def parse_position_range(option: str, text: str, now_ms: int | None = None) -> PositionRange:
     """Parse the value of `--from`. Relative times count from `now_ms`. Raises CommandFailed."""
     split = _OFFSET_RANGE.fullmatch(text) or _RANGE_WITH_END.fullmatch(text)
-    start = parse_place(option, split[1] if split else text, now_ms)
-    until = parse_place(option, split[2], now_ms) if split else None
+    start = parse_position_option(option, split[1] if split else text, now_ms)
+    until = parse_position_option(option, split[2], now_ms) if split else None
     if until is not None and (
         until.kind == "start" or (until.kind == start.kind and until.number < start.number)
     ):
@@ -52,7 +52,7 @@ def parse_range(option: str, text: str, now_ms: int | None = None) -> PositionRa
     return PositionRange(start, until)
 
 
-def parse_place(option: str, text: str, now_ms: int | None = None) -> PositionSpec:
+def parse_position_option(option: str, text: str, now_ms: int | None = None) -> PositionSpec:
     """Parse a log position, such as an offset, a time or `end`.
 
     Raises CommandFailed with a list of the valid forms.
@@ -65,7 +65,7 @@ def parse_time(option: str, text: str, now_ms: int | None = None) -> int:
     return _parse_with_local_time(parse_time_ms, option, text, now_ms)
 
 
-def group_start_policy(wanted: PositionRange) -> ResetPolicy:
+def group_reset_policy(wanted: PositionRange) -> ResetPolicy:
     """Convert `--from` into a consumer group's reset policy, for partitions without a committed offset.
 
     Raises CommandFailed for a position that a consumer group cannot use.

@@ -11,8 +11,8 @@ from datetime import UTC, datetime, timedelta
 from itertools import count
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from streamlog.cli.escaping import printable_lines
-from streamlog.cli.records.decoding import DisplayDecoder, json_bytes
+from streamlog.cli.escaping import escape_multiline_text
+from streamlog.cli.records.decoding import DisplayDecoder, to_json_bytes
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.text import bytes_as_json_field
 from streamlog.tools.record_formats.template import (
@@ -47,14 +47,14 @@ _FORMAT_FLAG: Final = "--format"
 _NO_DECODING: Final = DisplayDecoder()
 
 
-def escaped_on_terminal(printer: Printer) -> Printer:
+def with_terminal_escaping(printer: Printer) -> Printer:
     """Wrap a function that formats records, so that it escapes control characters on a terminal."""
     if not sys.stdout.isatty():
         return printer
-    return lambda record: printable_lines(printer(record)).encode()
+    return lambda record: escape_multiline_text(printer(record)).encode()
 
 
-def template_printer(template: str, decoding: DisplayDecoder | None = None) -> Printer:
+def make_template_printer(template: str, decoding: DisplayDecoder | None = None) -> Printer:
     """Return a function that formats a record according to a `--format` template.
 
     The template's literal text is not escaped, so it can set terminal colours. This also tells
@@ -63,15 +63,15 @@ def template_printer(template: str, decoding: DisplayDecoder | None = None) -> P
     """
     pieces = parse_template(_FORMAT_FLAG, template, TEMPLATE_FIELDS)
     decoding = decoding or DisplayDecoder()
-    decoding.decoded_parts = [
+    decoding.record_fields_to_decode = [
         part
         for part in ("key", "value")
         if {TemplateField(part[0]), TemplateField(part[0], "json")} & set(pieces)
     ]
     writers = [
-        _piece_printer(piece, decoding)
+        _make_template_piece_printer(piece, decoding)
         if isinstance(piece, TemplateLiteral)
-        else escaped_on_terminal(_piece_printer(piece, decoding))
+        else with_terminal_escaping(_make_template_piece_printer(piece, decoding))
         for piece in pieces
     ]
     if len(writers) == 1:
@@ -79,22 +79,22 @@ def template_printer(template: str, decoding: DisplayDecoder | None = None) -> P
     return lambda record: b"".join([write(record) for write in writers])
 
 
-def raw_printer(record: ConsumerRecord) -> bytes:
+def format_raw_value(record: ConsumerRecord) -> bytes:
     """Return the record's value as it is stored, without a newline after it."""
     return record.value or b""
 
 
-def json_printer(record: ConsumerRecord, decoding: DisplayDecoder = _NO_DECODING) -> bytes:
+def format_record_as_json(record: ConsumerRecord, decoding: DisplayDecoder = _NO_DECODING) -> bytes:
     """Format a record as one line of JSON, which `produce --format json` can read.
 
     UTF-8 text becomes a string and null stays null. Other bytes become base64, and are marked by a
     field such as "value_encoding": "base64". A decoded key or value is followed by its schema's id
     and its stored bytes.
     """
-    return json_bytes(json_fields(record, decoding)) + b"\n"
+    return to_json_bytes(record_json_fields(record, decoding)) + b"\n"
 
 
-def json_fields(record: ConsumerRecord, decoding: DisplayDecoder) -> dict[str, Any]:
+def record_json_fields(record: ConsumerRecord, decoding: DisplayDecoder) -> dict[str, Any]:
     """Return the fields of a record's JSON object."""
     return {
         "topic": record.topic,
@@ -120,7 +120,7 @@ _PLAIN_FIELD_PRINTERS: Final[Mapping[str, Printer]] = {
 """The template fields that take no argument in braces."""
 
 
-def _piece_printer(piece: TemplatePiece, decoding: DisplayDecoder) -> Printer:
+def _make_template_piece_printer(piece: TemplatePiece, decoding: DisplayDecoder) -> Printer:
     if isinstance(piece, TemplateLiteral):
         text = piece.text
         return lambda _record: text
@@ -128,7 +128,7 @@ def _piece_printer(piece: TemplatePiece, decoding: DisplayDecoder) -> Printer:
         raise CommandFailed(f"{_FORMAT_FLAG}: {piece} takes no argument in braces", EXIT_USAGE)
     match piece.letter:
         case "T":
-            return _timestamp_printer(piece)
+            return _make_timestamp_printer(piece)
         case "k":
             encode = _key_or_value_encoder(piece, decoding)
             return lambda record: encode(record.key)
@@ -136,7 +136,7 @@ def _piece_printer(piece: TemplatePiece, decoding: DisplayDecoder) -> Printer:
             encode = _key_or_value_encoder(piece, decoding)
             return lambda record: encode(record.value)
         case "h":
-            return _headers_printer(piece.argument)
+            return _make_headers_printer(piece.argument)
         case "i":
             numbers = count(1)
             return lambda _record: b"%d" % next(numbers)
@@ -144,7 +144,7 @@ def _piece_printer(piece: TemplatePiece, decoding: DisplayDecoder) -> Printer:
             return _PLAIN_FIELD_PRINTERS[letter]
 
 
-def _timestamp_printer(piece: TemplateField) -> Printer:
+def _make_timestamp_printer(piece: TemplateField) -> Printer:
     """Return a printer for the timestamp in UTC. An out-of-range time is printed as a number."""
     form = None if piece.argument is None else os.fsdecode(unescape(_FORMAT_FLAG, piece.argument))
     if form in {None, "ms"}:
@@ -183,7 +183,7 @@ def _key_or_value_encoder(
             )
 
 
-def _headers_printer(argument: str | None) -> Printer:
+def _make_headers_printer(argument: str | None) -> Printer:
     if argument is not None and "%" not in argument:
         name = argument
         return lambda record: b",".join(
@@ -191,7 +191,7 @@ def _headers_printer(argument: str | None) -> Printer:
         )
     template = "%k=%v" if argument is None else argument
     pieces = parse_template(f"{_FORMAT_FLAG} %h{{…}}", template, _HEADER_TEMPLATE_FIELDS)
-    writers = [_piece_printer(piece, _NO_DECODING) for piece in pieces]
+    writers = [_make_template_piece_printer(piece, _NO_DECODING) for piece in pieces]
     separator = b"," if argument is None else b""
 
     def write(record: ConsumerRecord) -> bytes:
@@ -213,11 +213,11 @@ class StandardOutputSink:
 
     def __init__(self, printer: Printer, decoding: DisplayDecoder = _NO_DECODING) -> None:
         self._printer = printer
-        self._decoding = decoding
+        self._decoder = decoding
 
     async def prepare(self, records: Sequence[ConsumerRecord]) -> None:
         """Fetch the schemas that are needed to decode these records before `write` prints them."""
-        await self._decoding.load_schemas(records)
+        await self._decoder.load_schemas(records)
 
     def write(self, records: Iterable[ConsumerRecord]) -> None:
         """Format the records into the output's buffer."""

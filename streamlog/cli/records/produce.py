@@ -223,7 +223,7 @@ def produce(
         encoded=[each.part for each in schemas if each.subject is not None],
     )
     source = open_input(file)
-    splitter, parse = options.build_reader(source, file, print_note)
+    splitter, parse = options.build_splitter_and_parser(source, file, print_note)
     if headers or partition is not None or stamp_ms is not None:
         parse = parser.with_defaults(parse, headers, partition, stamp_ms)
     if os.isatty(source):
@@ -260,7 +260,9 @@ def produce(
                 from streamlog.tools.record_formats.schema_input import with_schema_encoding
 
                 of_key, of_value = [await each.fetch_serializer(target) for each in schemas]
-                complete = with_schema_encoding(parse, of_key, of_value, is_table=options.is_table)
+                complete = with_schema_encoding(
+                    parse, of_key, of_value, is_table=options.is_csv_or_tsv
+                )
             production = ProduceRun(
                 producer,
                 writer,

@@ -20,9 +20,9 @@ class ProduceReport:
         self._topic = topic
         self._output = output
         self._prints_each_record = each
-        self.wants_deliveries = each or output is OutputFormat.JSON
+        self.needs_record_results = each or output is OutputFormat.JSON
         self._stored_count = self._failed_count = 0
-        self._ranges_by_partition: dict[int, tuple[int, int, int]] = {}
+        self._offset_ranges_by_partition: dict[int, tuple[int, int, int]] = {}
         """The record count, first offset and last offset of each partition."""
         self._pending_lines: list[str] = []
         self._is_output_closed = False
@@ -38,12 +38,12 @@ class ProduceReport:
         else:
             self._stored_count += 1
             offset = metadata.offset
-            records, first, last = self._ranges_by_partition.get(
+            records, first, last = self._offset_ranges_by_partition.get(
                 metadata.partition, (0, offset, offset)
             )
             first = min(first, offset) if first >= 0 else offset
             last = max(last, offset)
-            self._ranges_by_partition[metadata.partition] = (records + 1, first, last)
+            self._offset_ranges_by_partition[metadata.partition] = (records + 1, first, last)
         if self._prints_each_record:
             if not self._pending_lines:
                 # Many acknowledgements arrive together, and are written together.
@@ -110,7 +110,9 @@ class ProduceReport:
                     "first_offset": first,
                     "last_offset": last,
                 }
-                for partition, (records, first, last) in sorted(self._ranges_by_partition.items())
+                for partition, (records, first, last) in sorted(
+                    self._offset_ranges_by_partition.items()
+                )
             ],
         }
         sys.stdout.write(json.dumps(content) + "\n")

@@ -112,9 +112,9 @@ class SchemaChoice:
         if (serializer := await self.fetch_serializer(target)) is None:
             return data
         from streamlog.tools.record_formats.parser import LineUnreadable
-        from streamlog.tools.record_formats.schema_input import encode_text
+        from streamlog.tools.record_formats.schema_input import encode_with_schema
 
         try:
-            return encode_text(serializer, data, self.part)
+            return encode_with_schema(serializer, data, self.part)
         except LineUnreadable as error:
             raise CommandFailed(f"the record is not valid: {error}", EXIT_USAGE) from None

@@ -132,7 +132,7 @@ async def register_schema(
     Nothing changes if the subject has the schema already. Serializers look for the subject
     TOPIC-value, or TOPIC-key for keys.
     """
-    schema = _load_definition(file, schema_type, references)
+    schema = _load_schema_definition(file, schema_type, references)
     added = await admin.register_schema(subject, schema, normalize=normalize)
     text = f"the schema is version {added.version} of {subject}, with the id {added.schema_id}"
     print_result(text, asdict(added), output)
@@ -157,9 +157,9 @@ async def check_compatibility(
     The command registers nothing. It lists the incompatibilities and exits with code 1 if there are
     any. A subject without versions accepts every valid schema, and the command says so.
     """
-    schema = _load_definition(file, schema_type, references)
+    schema = _load_schema_definition(file, schema_type, references)
     problems = await admin.check_compatibility(subject, schema)
-    advice = "" if problems else await _hint_without_versions(admin, subject)
+    advice = "" if problems else await _hint_if_subject_unknown(admin, subject)
     text = "\n".join(problems) or f"the schema is compatible with {subject}"
     if advice:
         text = f"subject {subject!r} has no versions, so the schema would be its first; {advice}"
@@ -263,11 +263,11 @@ async def show_or_set_config(
         for name in ("compatibility", "normalize", "mode")
     ]
     print_rows(rows, output, none="")
-    if subject != ALL_SUBJECTS and (advice := await _hint_without_versions(admin, subject)):
+    if subject != ALL_SUBJECTS and (advice := await _hint_if_subject_unknown(admin, subject)):
         print_note(f"subject {subject!r} has no versions; {advice}")
 
 
-async def _hint_without_versions(admin: Admin, subject: str) -> str:
+async def _hint_if_subject_unknown(admin: Admin, subject: str) -> str:
     """Return a hint, such as similar names, if the registry has no versions of this subject.
 
     Return "" if the subject has versions, or if the user may not list them.
@@ -285,7 +285,9 @@ async def _hint_without_versions(admin: Admin, subject: str) -> str:
     return ""
 
 
-def _load_definition(file: str, schema_type: str, references: list[str] | None) -> SchemaDefinition:
+def _load_schema_definition(
+    file: str, schema_type: str, references: list[str] | None
+) -> SchemaDefinition:
     from streamlog.client import SchemaDefinition, SchemaReference
 
     if not (schema_type := schema_type or _TYPES_BY_SUFFIX.get(Path(file).suffix.lower(), "")):

@@ -12,10 +12,10 @@ from streamlog.cli import security
 from streamlog.cli.http_endpoint import (
     BindOption,
     CertFileOption,
-    ClusterWithoutLogin,
+    ClusterOptionsWithoutLogin,
     HttpEndpoint,
     KeyFileOption,
-    missing_extra_hint,
+    install_hint_if_missing,
 )
 from streamlog.cli.output import print_note
 from streamlog.cli.remote import command_call_policy
@@ -40,7 +40,7 @@ def run_registry_server(
     https_cert_file: CertFileOption = None,
     https_key_file: KeyFileOption = None,
     *,
-    cluster: ClusterWithoutLogin,
+    cluster: ClusterOptionsWithoutLogin,
 ) -> None:
     """Serve the registry's REST API until Ctrl-C.
 
@@ -50,10 +50,10 @@ def run_registry_server(
     """
     from streamlog.adapters import process
 
-    if lacking := missing_extra_hint(EXTRA):
+    if lacking := install_hint_if_missing(EXTRA):
         raise CommandFailed(lacking)
     endpoint = HttpEndpoint.from_options(bind, https_cert_file, https_key_file)
-    addresses, trust = cluster.addresses_and_trust()
+    addresses, trust = cluster.resolve_bootstrap_and_tls()
     if endpoint.is_exposed and not endpoint.https:
         print_note(
             "passwords and schemas cross the network in clear text; give --https-cert-file,"
@@ -92,7 +92,9 @@ async def serving_registry(
         try:
             logins = RegistryLogins(trust, connect)
         except ValueError as error:
-            raise CommandFailed(security.with_flag_names(str(error)), EXIT_USAGE) from None
+            raise CommandFailed(
+                security.replace_argument_names_with_flags(str(error)), EXIT_USAGE
+            ) from None
         async with (
             aclosing(RegistryApplication(logins, anonymous)) as gateway,
             serving_asgi(gateway, listener, endpoint.https, CONNECTIONS_MAX),

@@ -25,7 +25,7 @@ from streamlog.cli.options import (
     YesFlag,
     number_argument,
     number_option,
-    replicas_option,
+    replication_factor_option,
 )
 from streamlog.cli.output import OutputFormat, OutputOption, format_count, print_note, print_result
 from streamlog.cli.target import TargetCluster
@@ -69,7 +69,9 @@ async def create_topic(
     ] = 0,
     replication_factor: Annotated[
         int,
-        replicas_option("Replicas per partition, 1 to 7. 0 uses the cluster's default.", low=0),
+        replication_factor_option(
+            "Replicas per partition, 1 to 7. 0 uses the cluster's default.", low=0
+        ),
     ] = 0,
     config: Annotated[
         list[str] | None,
@@ -145,7 +147,9 @@ async def alter_topic(
     ] = None,
     replication_factor: Annotated[
         int | None,
-        replicas_option("Replicas per partition, 1 to 7. The data is copied to new replicas."),
+        replication_factor_option(
+            "Replicas per partition, 1 to 7. The data is copied to new replicas."
+        ),
     ] = None,
     wait: WaitFlag = True,
     timeout: TimeoutOption = None,
@@ -178,7 +182,7 @@ async def alter_topic(
         wanted_config = await admin.alter_topic(
             topic, config=changes, unset=unset or [], validate_only=True
         )
-        await _confirm_retention(topic, wanted_config, yes=yes or dry_run)
+        await _confirm_retention_of_compacted(topic, wanted_config, yes=yes or dry_run)
     if has_settings:
         config = await admin.alter_topic(
             topic, config=changes, unset=unset or [], validate_only=dry_run
@@ -287,14 +291,14 @@ async def delete_topics(
             for row in rows
         ]
     else:
-        await _delete_in_turn(admin, names)
+        await _delete_topics_one_by_one(admin, names)
         lines = [f"deleted {name}" for name in names]
     # For a single topic, the JSON also has its fields at the top level.
     only = rows[0] if len(rows) == 1 else {}
     print_result("\n".join(lines), {**only, "topics": rows, "dry_run": dry_run}, output)
 
 
-async def _delete_in_turn(admin: Admin, names: list[str]) -> None:
+async def _delete_topics_one_by_one(admin: Admin, names: list[str]) -> None:
     """Delete the topics one after another, and stop at the first error.
 
     Raises ClientError, or CommandFailed if some topics have already been deleted.
@@ -346,7 +350,9 @@ async def fetch_cleanup_policy(admin: Admin, topic: str) -> str:
     return next((each.value for each in config if each.key == CLEANUP_POLICY), "delete")
 
 
-async def _confirm_retention(topic: str, overrides: Mapping[str, str], *, yes: bool) -> None:
+async def _confirm_retention_of_compacted(
+    topic: str, overrides: Mapping[str, str], *, yes: bool
+) -> None:
     """Ask for confirmation if a compacted topic's new settings would let retention delete its records."""
     config = TopicConfig.from_stored(overrides)
     limits = [

@@ -25,7 +25,7 @@ from streamlog.cli.output import (
 from streamlog.cli.places import fetch_log_bounds
 from streamlog.cli.records.positions import parse_time
 from streamlog.cli.topics.change import NO_RETENTION_NOTE
-from streamlog.cli.transactions.holds import blocking_transactions_field, find_blocking_transactions
+from streamlog.cli.transactions.holds import blocking_transactions_json, find_blocking_transactions
 from streamlog.model.position_specs import TIME_FORMS_HELP
 from streamlog.model.settings.setting import format_for_display
 from streamlog.model.settings.topic import CLEANUP_POLICY, TOPIC_SETTINGS
@@ -150,8 +150,8 @@ async def describe_topic(
     if description.dense_offsets and stored and not is_exact:
         parts[-1] += _OFFSET_HOLES_TEXT if "compact" in policy else _REWRITTEN_RECORDS_TEXT
     queues = await result_or_none(admin.list_queues()) if is_postponed_by_queue(stored) else None
-    parts += _cleaning_text(stored, queues_holding_retention(topic, queues or ()))
-    parts += _tier_text(stored)
+    parts += _cleaner_progress_section(stored, queues_holding_retention(topic, queues or ()))
+    parts += _tiered_storage_section(stored)
     parts.append(format_table(settings, ["setting", "value", "from"]))
     if policy == "compact":
         parts.append(NO_RETENTION_NOTE)
@@ -180,7 +180,7 @@ async def describe_topic(
                 if r.tier
             ],
             "settings": settings,
-            **blocking_transactions_field(holds),
+            **blocking_transactions_json(holds),
         },
         output,
     )
@@ -199,7 +199,7 @@ def _replica_row(replica: ReplicaDescription) -> dict[str, Any]:
     }
 
 
-def _cleaning_text(replicas: list[ReplicaDescription], holders: list[str]) -> list[str]:
+def _cleaner_progress_section(replicas: list[ReplicaDescription], holders: list[str]) -> list[str]:
     """Return a table of each replica's progress in compaction and other cleaning, with remarks below.
 
     The result is a list of one string, or is empty if no replica is being cleaned.
@@ -226,7 +226,7 @@ def _cleaning_text(replicas: list[ReplicaDescription], holders: list[str]) -> li
     return ["\n".join([format_table(rows), *lines])] if rows else []
 
 
-def _tier_text(replicas: list[ReplicaDescription]) -> list[str]:
+def _tiered_storage_section(replicas: list[ReplicaDescription]) -> list[str]:
     """Return a table of what each replica has in the object store, with any failures below.
 
     The result is a list of one string, or is empty if no replica uses tiered storage.

@@ -29,14 +29,14 @@ from streamlog.cli.topics.erase_keys import (
 )
 from streamlog.cli.topics.erase_text import (
     NOT_COUNTED_TEXT,
-    check_erasure_command,
+    describe_remaining_work,
+    format_check_erasure_command,
+    format_erasure_report,
     last_record_warning,
-    remaining_work,
-    report_text,
 )
 from streamlog.model.cluster_version import VERSION_WITH_COMPACTION, version_needed_message
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
-from streamlog.model.erasure import reference_problem
+from streamlog.model.erasure import why_reference_is_invalid
 from streamlog.model.internal_topics import is_internal
 
 if TYPE_CHECKING:
@@ -120,7 +120,7 @@ async def erase(
     from streamlog.client.operate.erasure_receipt import ErasureReceipt
 
     keys = read_keys(key or (), keys_from, key_encoding)
-    if (problem := reference_problem(reference, list(keys))) is not None:
+    if (problem := why_reference_is_invalid(reference, list(keys))) is not None:
         raise CommandFailed(problem, EXIT_USAGE)
     await _check_erasable(admin, topic)
     guesses = (
@@ -179,7 +179,7 @@ async def erase(
             records_found=records, unmatched_key_count=len(unmatched)
         ).encode()
     print_note(
-        f"the erasure is ordered, and continues without this command: {check_erasure_command(topic, receipt)}"
+        f"the erasure is ordered, and continues without this command: {format_check_erasure_command(topic, receipt)}"
     )
     await _wait_and_print_report(admin, topic, receipt, timeout if wait else 0, output, unmatched)
 
@@ -289,22 +289,26 @@ async def _wait_and_print_report(
     try:
         with StatusLine() as status:
             while not report.complete and (
-                _is_advancing(report)
+                _can_erasure_progress(report)
                 if timeout_s is None
                 else time.monotonic() < began_s + timeout_s
             ):
-                status.show("; ".join(remaining_work(report)))
+                status.show("; ".join(describe_remaining_work(report)))
                 await asyncio.sleep(POLL_INTERVAL_S)
                 report = await admin.check_erasure(topic, receipt)
     finally:  # After Ctrl-C, or if the cluster stops answering, the last report is still true.
         places = None if unmatched is None else list(map(str, unmatched))
         content = {**asdict(report), "unmatched_keys": places}
-        print_result(report_text(report, key_origins_text(unmatched or ())), content, output)
+        print_result(
+            format_erasure_report(report, key_origins_text(unmatched or ())), content, output
+        )
     if not report.complete:
-        raise CommandFailed(f"the erasure is not complete: {'; '.join(remaining_work(report))}")
+        raise CommandFailed(
+            f"the erasure is not complete: {'; '.join(describe_remaining_work(report))}"
+        )
 
 
-def _is_advancing(report: ErasureReport) -> bool:
+def _can_erasure_progress(report: ErasureReport) -> bool:
     """Return whether a reachable node still has erasure work that it can finish without an operator."""
     stuck = {node.node_id for node in report.nodes if node.state in _STUCK_NODE_STATES}
     leaderless = _partitions_without_majority(report)

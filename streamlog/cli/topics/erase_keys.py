@@ -21,7 +21,7 @@ from streamlog.files.small_files import (
     read_stream,
 )
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
-from streamlog.model.erasure import KEY_BYTES_MAX, keys_problem
+from streamlog.model.erasure import KEY_BYTES_MAX, why_keys_are_invalid
 
 FILE_BYTES_MAX: Final = 8 * KEY_BYTES_MAX
 _SPLIT_ADVICE: Final = "split the keys, and run the command once for each part"
@@ -113,7 +113,7 @@ def read_keys(
         raise CommandFailed(
             "no key was given; use --key, or --keys-from with one key per line", EXIT_USAGE
         )
-    if (problem := keys_problem(list(keys))) is not None:
+    if (problem := why_keys_are_invalid(list(keys))) is not None:
         raise CommandFailed(f"{problem}; {_SPLIT_ADVICE}", EXIT_USAGE)
     return keys
 

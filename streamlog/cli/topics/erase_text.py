@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from dataclasses import asdict
 from typing import TYPE_CHECKING, Final
 
-from streamlog.cli.output import format_count, format_table, time_text
+from streamlog.cli.output import format_count, format_table, format_utc_time
 
 if TYPE_CHECKING:
     from streamlog.client import ErasureReport
@@ -35,13 +35,15 @@ _NODES_EXPLANATION: Final = (
 )
 
 
-def report_text(report: ErasureReport, unmatched: str) -> str:
+def format_erasure_report(report: ErasureReport, unmatched: str) -> str:
     """Format the report of an erasure for an auditor.
 
     `unmatched` names the input lines and options whose keys matched no record.
     """
     outcome = (
-        "COMPLETE" if report.complete else f"NOT COMPLETE ({'; '.join(remaining_work(report))})"
+        "COMPLETE"
+        if report.complete
+        else f"NOT COMPLETE ({'; '.join(describe_remaining_work(report))})"
     )
     if report.records_found is None:
         outcome += ", records not counted"
@@ -51,16 +53,20 @@ def report_text(report: ErasureReport, unmatched: str) -> str:
         joint = "but" if report.complete else "and"
         outcome += f", {joint} {format_count(report.unmatched_key_count, 'key')} MATCHED NO RECORD"
     by = f" by {report.ordered_by}" if report.ordered_by else ""
-    steps = [] if report.complete else ["", "What to do:", *map(_bullet_item, _next_steps(report))]
+    steps = (
+        []
+        if report.complete
+        else ["", "What to do:", *map(_bullet_item, _steps_to_complete_erasure(report))]
+    )
     return "\n".join(
         [
             f"Erasure of {format_count(report.key_count, 'key')} from topic {report.topic}: {outcome}",
             *([f"Reference: {report.reference}"] if report.reference else []),
             f"Cluster: {report.cluster_id}, topic id {report.topic_id}",
-            f"Ordered: {time_text(report.ordered_at_ms)}{by}",
-            f"Checked: {time_text(report.checked_at_ms)}",
+            f"Ordered: {format_utc_time(report.ordered_at_ms)}{by}",
+            f"Checked: {format_utc_time(report.checked_at_ms)}",
             "",
-            _wrap_text(_counts_text(report, unmatched)),
+            _wrap_text(_matched_records_text(report, unmatched)),
             _wrap_text(_COMPLETE_TEXT if report.complete else _NOT_COMPLETE_TEXT),
             *steps,
             "",
@@ -75,12 +81,12 @@ def report_text(report: ErasureReport, unmatched: str) -> str:
             "This erasure does not cover:",
             *map(_bullet_item, report.not_covered),
             "",
-            f"To check again without erasing: {check_erasure_command(report.topic, report.receipt)}",
+            f"To check again without erasing: {format_check_erasure_command(report.topic, report.receipt)}",
         ]
     )
 
 
-def remaining_work(report: ErasureReport) -> list[str]:
+def describe_remaining_work(report: ErasureReport) -> list[str]:
     """Describe what keeps the erasure from being complete."""
     states = Counter(each.state for each in report.replicas)
     parts = [
@@ -94,7 +100,7 @@ def remaining_work(report: ErasureReport) -> list[str]:
     return parts
 
 
-def check_erasure_command(topic: str, receipt: str) -> str:
+def format_check_erasure_command(topic: str, receipt: str) -> str:
     """Return the `streamlog topic check-erasure` command line for this receipt."""
     return f"streamlog topic check-erasure {topic} {receipt}"
 
@@ -125,7 +131,7 @@ def last_record_warning(topic: str, partitions: Sequence[int] | None) -> str:
     )
 
 
-def _counts_text(report: ErasureReport, unmatched: str) -> str:
+def _matched_records_text(report: ErasureReport, unmatched: str) -> str:
     if report.records_found is None:
         return NOT_COUNTED_TEXT
     text = f"Before the erasure, the topic had {format_count(report.records_found, 'record')} of the keys."
@@ -138,7 +144,7 @@ def _counts_text(report: ErasureReport, unmatched: str) -> str:
     )
 
 
-def _next_steps(report: ErasureReport) -> list[str]:
+def _steps_to_complete_erasure(report: ErasureReport) -> list[str]:
     steps = []
     for node in report.nodes:
         if node.state == "away":

@@ -15,9 +15,9 @@ from streamlog.cli.places import (
     BoundsByPartition,
     OffsetsByPartition,
     fetch_log_bounds,
-    resolve_offsets,
+    resolve_position_to_offsets,
 )
-from streamlog.cli.records.positions import parse_place
+from streamlog.cli.records.positions import parse_position_option
 from streamlog.cli.target import TargetCluster
 from streamlog.cli.topics.change import fetch_cleanup_policy
 from streamlog.model.command_failure import CommandFailed
@@ -58,7 +58,7 @@ async def trim_topic(
     Below cluster version 9, the batch that contains the position is kept whole.
     The amount is an upper bound if the offsets may have gaps, as in a compacted topic.
     """
-    place = parse_place("--before", before)
+    place = parse_position_option("--before", before)
     chosen = PartitionSelection(topic, tuple(dict.fromkeys(partitions or ())) or None)
     bounds = await fetch_log_bounds(admin, await selected_partitions(admin, [chosen]))
     starts = await resolve_new_start_offsets(admin, target, bounds, place)
@@ -69,7 +69,7 @@ async def trim_topic(
     replicas = await result_or_none(admin.describe_replicas(topic)) if doomed else None
     is_bound = not has_exact_record_counts(replicas or ())
     if doomed and not dry_run:
-        rows, offsets = _rows_and_total(bounds, doomed)
+        rows, offsets = _rows_and_trimmed_offset_count(bounds, doomed)
         if not yes:
             typer.echo(format_table(rows), err=True)
         await confirm(
@@ -79,7 +79,7 @@ async def trim_topic(
         )
         for pair, start in (await admin.trim(doomed)).items():
             starts[pair] = start
-    rows, offsets = _rows_and_total(bounds, starts)
+    rows, offsets = _rows_and_trimmed_offset_count(bounds, starts)
     summary = f"{'would delete' if dry_run else 'deleted'} {format_record_count(offsets, is_bound)}"
     if not offsets:
         summary = "nothing is before that"
@@ -90,7 +90,7 @@ async def trim_topic(
     )
 
 
-def _rows_and_total(
+def _rows_and_trimmed_offset_count(
     bounds: BoundsByPartition, starts: OffsetsByPartition
 ) -> tuple[list[dict[str, Any]], int]:
     """Return a row with each partition's old and new start offset, and the number of offsets trimmed."""
@@ -118,7 +118,7 @@ async def resolve_new_start_offsets(
     An offset beyond the end of a partition is refused, because it is probably a mistake. The
     position `end` deletes everything.
     """
-    wanted = await resolve_offsets(admin, target, place, bounds)
+    wanted = await resolve_position_to_offsets(admin, target, place, bounds)
     beyond = [
         f"{topic}/{partition} has {start} to {end}"
         for (topic, partition), (start, end) in bounds.items()

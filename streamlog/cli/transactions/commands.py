@@ -83,7 +83,7 @@ async def describe_transaction(
         format_table([_transaction_row(found.transaction)], (*_COLUMNS, "producer_id", "serial"))
     ]
     if found.members:
-        parts.append(format_table(list(map(_member_row, found.members))))
+        parts.append(format_table(list(map(_participant_row, found.members))))
     print_result("\n\n".join(parts), _transaction_json(found), output)
 
 
@@ -112,14 +112,14 @@ async def abort_transaction(
         result = await admin.abort_transaction(
             transactional_id, lost_only=lost_only, validate_only=True
         )
-        if (steps := _abort_clauses(result, done=False)) and not dry_run:
+        if (steps := _describe_abort_actions(result, done=False)) and not dry_run:
             await confirm(f"{' and '.join(steps)} at {target.bootstrap}?", yes=yes)
             result = await admin.abort_transaction(
                 transactional_id,
                 serial=result.before.transaction.serial if result.aborted else None,
                 lost_only=not result.aborted,
             )
-            steps = _abort_clauses(result, done=True)
+            steps = _describe_abort_actions(result, done=True)
     _note_unchecked_partitions(result.before)
     lost = [each for each in result.before.members if each.lost]
     if any(not each.commits for each in lost):
@@ -139,7 +139,7 @@ async def abort_transaction(
     print_result(text, content, output)
 
 
-def _abort_clauses(result: TransactionAbort, *, done: bool) -> list[str]:
+def _describe_abort_actions(result: TransactionAbort, *, done: bool) -> list[str]:
     """Return phrases that say which transactions `transaction abort` aborts or commits.
 
     They are in the past tense if `done` is set.
@@ -187,7 +187,7 @@ def _transaction_row(each: TransactionListing) -> dict[str, Any]:
     return row | {key: Cell(row[key], None) for key in _COLUMNS if not row[key]}
 
 
-def _member_row(each: TransactionMember) -> dict[str, Any]:
+def _participant_row(each: TransactionMember) -> dict[str, Any]:
     name = f"partition {each.topic}/{each.partition}" if each.topic else f"group {each.group}"
     remark = "lost, but committed" if each.commits else "lost" if each.lost else None
     return {

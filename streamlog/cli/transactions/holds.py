@@ -54,7 +54,7 @@ class BlockingTransaction:
         )
 
 
-def blocking_transactions_field(holds: Iterable[BlockingTransaction]) -> dict[str, Any]:
+def blocking_transactions_json(holds: Iterable[BlockingTransaction]) -> dict[str, Any]:
     """Return the field `held_by_transactions` for the JSON output of a `describe` command."""
     return {"held_by_transactions": list(map(asdict, holds))}
 

@@ -46,8 +46,10 @@ def to_record_batch(slices: Sequence[BatchSlice]) -> pa.RecordBatch:
     """
     decompressor = new_decompressor()
     parts = [
-        (_from_columns if is_large else _from_records)(list(run), decompressor)
-        for is_large, run in groupby(slices, _is_large_and_whole)
+        (_convert_column_by_column if is_large else _convert_record_by_record)(
+            list(run), decompressor
+        )
+        for is_large, run in groupby(slices, _is_whole_large_batch)
     ]
     return pa.RecordBatch.from_struct_array(pa.concat_arrays(parts) if parts[1:] else parts[0])
 
@@ -57,13 +59,13 @@ def table_of(batches: Sequence[pa.RecordBatch]) -> pa.Table:
     return pa.Table.from_batches(batches)
 
 
-def _is_large_and_whole(batch_slice: BatchSlice) -> bool:
+def _is_whole_large_batch(batch_slice: BatchSlice) -> bool:
     _, batch, start, end = batch_slice
     is_whole = start <= batch.base_offset < end - batch.last_offset_delta
     return is_whole and batch.record_count >= SMALL_BATCH_RECORDS
 
 
-def _from_records(
+def _convert_record_by_record(
     slices: list[BatchSlice], decompressor: zstandard.ZstdDecompressor
 ) -> pa.StructArray:
     records = [
@@ -75,10 +77,10 @@ def _from_records(
     return pa.array(records, _RECORD)
 
 
-def _from_columns(
+def _convert_column_by_column(
     slices: list[BatchSlice], decompressor: zstandard.ZstdDecompressor
 ) -> pa.StructArray:
-    values = _BinaryBuilder(sum(each.batch.uncompressed_bytes for each in slices))
+    values = _BinaryArrayBuilder(sum(each.batch.uncompressed_bytes for each in slices))
     topics = []
     partitions = []
     offsets = []
@@ -111,7 +113,7 @@ def _from_columns(
     return _array_from_buffers(_RECORD, length, None, children=fields)
 
 
-class _BinaryBuilder:
+class _BinaryArrayBuilder:
     """Builds one Arrow binary array from the binary columns of several batches.
 
     Each column's bytes are copied as soon as the column is appended. If all columns were kept until the
@@ -122,7 +124,7 @@ class _BinaryBuilder:
     def __init__(self, bytes_max: int) -> None:
         self._data = pa.allocate_buffer(bytes_max, resizable=True)
         self._size_bytes = 0
-        self._shapes: list[pa.ListArray] = []
+        self._column_layouts: list[pa.ListArray] = []
         """The validity and offsets of each appended column, stored as a list of nulls without data."""
 
     def append(self, column: BinaryColumn) -> None:
@@ -130,14 +132,14 @@ class _BinaryBuilder:
         self._size_bytes = self._size_bytes + len(column.data)
         memoryview(self._data).cast("B")[start : self._size_bytes] = column.data
         nulls = _array_from_buffers(pa.null(), len(column.data), None)
-        self._shapes.append(
+        self._column_layouts.append(
             _array_from_buffers(
                 _OFFSETS_ONLY_TYPE, column.length, column.validity, column.offsets, children=[nulls]
             )
         )
 
     def finish(self) -> pa.BinaryArray:
-        shape = pa.concat_arrays(self._shapes)
+        shape = pa.concat_arrays(self._column_layouts)
         self._data.resize(self._size_bytes, shrink_to_fit=self._size_bytes < self._data.size // 2)
         return pa.Array.from_buffers(pa.binary(), len(shape), [*shape.buffers()[:2], self._data])
 

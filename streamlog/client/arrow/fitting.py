@@ -38,7 +38,7 @@ def converter_for(kind: pa.DataType, *, is_plain_json: bool = False) -> ValueCon
             return _map_converter(kind, of(kind.key_type), of(kind.item_type))
         if pa.types.is_list(kind):
             return _list_converter(kind, of(kind.value_type))
-        convert = _scalar_converter(kind, _plain_json_text if is_plain_json else _to_text)
+        convert = _scalar_converter(kind, _dump_plain_json if is_plain_json else _to_text)
 
         def fit(value: Any) -> object:
             try:
@@ -152,7 +152,7 @@ def _checked_utf8(text: str) -> str:
     return text
 
 
-def _plain_json_text(value: object) -> str:
+def _dump_plain_json(value: object) -> str:
     return json_types.dump(value, None)
 
 

@@ -10,7 +10,7 @@ from typing import Any, Final, NoReturn
 
 import pyarrow as pa
 
-from streamlog.client.arrow.widening import common_type, field_count, storable_type
+from streamlog.client.arrow.widening import common_type, field_count, parquet_compatible_type
 
 FIELDS_MAX: Final = 1_000
 """The most fields, including nested ones. Each field takes memory in every row, and objects that
@@ -51,7 +51,7 @@ def dump(value: object, kind: pa.DataType | None) -> str:
     return str(value) if isinstance(value, JsonNumberText) else _encode(value)
 
 
-def type_of(value: object, depth: int = 0) -> pa.DataType:
+def arrow_type_of(value: object, depth: int = 0) -> pa.DataType:
     """Return the narrowest Arrow type that can store a parsed JSON value."""
     match value:
         case None:
@@ -63,11 +63,11 @@ def type_of(value: object, depth: int = 0) -> pa.DataType:
         case JsonNumberText():
             return pa.float64()
         case dict() if depth < DEPTH_MAX:
-            return pa.struct({name: type_of(each, depth + 1) for name, each in value.items()})
+            return pa.struct({name: arrow_type_of(each, depth + 1) for name, each in value.items()})
         case list() if depth < DEPTH_MAX:
             item = pa.null()
             for each in value:
-                item = common_type(item, type_of(each, depth + 1))
+                item = common_type(item, arrow_type_of(each, depth + 1))
             return pa.list_(item)
         case _:
             return pa.string()
@@ -87,13 +87,13 @@ def widen_struct(known: pa.StructType, found: pa.StructType) -> pa.StructType:
     return both
 
 
-def schema_of(known: pa.StructType) -> pa.Schema:
+def to_storable_schema(known: pa.StructType) -> pa.Schema:
     """Convert an inferred struct type to an Arrow schema.
 
     Fields that were always null or `{}` become strings, because Parquet and query engines have no types
     for them.
     """
-    return pa.schema({field.name: storable_type(field.type) for field in known})
+    return pa.schema({field.name: parquet_compatible_type(field.type) for field in known})
 
 
 def _field_types(kind: pa.StructType) -> dict[str, pa.DataType]:
@@ -107,13 +107,13 @@ def _dict_without_duplicates(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     return found
 
 
-def _reject_constant(name: str) -> NoReturn:
+def _reject_nan_or_infinity(name: str) -> NoReturn:
     raise ValueError(f"JSON has no {name}")
 
 
 _DECODER: Final = json.JSONDecoder(
     parse_float=JsonNumberText,
-    parse_constant=_reject_constant,
+    parse_constant=_reject_nan_or_infinity,
     object_pairs_hook=_dict_without_duplicates,
 )
 _encode: Final = json.JSONEncoder(ensure_ascii=False).encode

@@ -37,7 +37,7 @@ class JsonValueDecoder:
         if len(set(schema.names)) < len(schema):
             raise ValueError(f"the schema has a name twice: {', '.join(schema.names)}")
         try:
-            self._null_row = _parse(pa.array([b"{}"]), self.schema)
+            self._null_row = _parse_into_table(pa.array([b"{}"]), self.schema)
         except pa.ArrowException as error:
             raise ValueError(f"{error}; a string takes any JSON value") from None
 
@@ -48,9 +48,12 @@ class JsonValueDecoder:
         """
         invalid: ProblemsByRow = {}
         try:
-            table = _parse(values, self.schema)
+            table = _parse_into_table(values, self.schema)
         except pa.ArrowInvalid:
-            parts = [self._decode_slice(part, first, invalid) for first, part in _slices(values)]
+            parts = [
+                self._decode_slice(part, first, invalid)
+                for first, part in _split_into_slices(values)
+            ]
             table = pa.concat_tables(parts or [self._null_row[:0]])
         return [column.combine_chunks() for column in table.columns], invalid
 
@@ -61,7 +64,7 @@ class JsonValueDecoder:
         The problems of values that still fail are added to `invalid`.
         """
         try:
-            return _parse(values, self.schema)
+            return _parse_into_table(values, self.schema)
         except pa.ArrowInvalid:
             kind = pa.struct(self.schema)
         rewritten = []
@@ -78,7 +81,7 @@ class JsonValueDecoder:
     ) -> pa.Table:
         """Parse the objects in ever smaller halves, to find the rows that do not fit the schema."""
         try:
-            return _parse(objects, self.schema)
+            return _parse_into_table(objects, self.schema)
         except pa.ArrowInvalid as error:
             if len(objects) == 1:
                 invalid[first] = f"does not fit the schema ({str(error).removesuffix(' in row 0')})"
@@ -99,12 +102,12 @@ def infer_type(values: pa.BinaryArray, known: pa.StructType) -> tuple[pa.StructT
     invalid: ProblemsByRow = {}
     if _all_fit_type(values, known):
         return known, invalid
-    for first, part in _slices(values):
+    for first, part in _split_into_slices(values):
         if _all_fit_type(part, known):
             continue
         for row, value in enumerate(part.fill_null(b"{}").to_pylist(), first):
             try:
-                found = json_types.type_of(json_types.load(value))
+                found = json_types.arrow_type_of(json_types.load(value))
             except (ValueError, RecursionError) as error:
                 invalid[row] = f"is not a JSON object ({error})"
             else:
@@ -112,20 +115,20 @@ def infer_type(values: pa.BinaryArray, known: pa.StructType) -> tuple[pa.StructT
     return known, invalid
 
 
-def _slices(values: pa.BinaryArray) -> Iterator[tuple[int, pa.BinaryArray]]:
+def _split_into_slices(values: pa.BinaryArray) -> Iterator[tuple[int, pa.BinaryArray]]:
     for first in range(0, len(values), SLICE_ROWS):
         yield first, values.slice(first, SLICE_ROWS)
 
 
 def _all_fit_type(values: pa.BinaryArray, kind: pa.StructType) -> bool:
     try:
-        _parse(values, pa.schema(kind), other_fields="error")
+        _parse_into_table(values, pa.schema(kind), other_fields="error")
     except pa.ArrowInvalid:
         return False
     return True
 
 
-def _parse(
+def _parse_into_table(
     values: pa.BinaryArray, schema: pa.Schema, other_fields: Literal["ignore", "error"] = "ignore"
 ) -> pa.Table:
     """Parse the values into a table in which row i is value i. Raises ArrowInvalid.

@@ -20,9 +20,9 @@ from streamlog.client.arguments import checked_int
 from streamlog.client.arrow import json_types, registered_values
 from streamlog.client.arrow.batches import to_record_batch
 from streamlog.client.arrow.json_values import infer_type
-from streamlog.client.arrow.registered_values import load_schemas, schema_ids
+from streamlog.client.arrow.registered_values import find_schema_ids, load_schemas
 from streamlog.client.arrow.values import ArrowLayout, InvalidValue
-from streamlog.client.scan import BatchSlice, Scan
+from streamlog.client.scan import BatchSlice, OffsetRangeScan
 from streamlog.client.schemas.cache import SchemaCache
 
 CHUNK_BYTES: Final = 4 * 1024 * 1024
@@ -37,15 +37,15 @@ DEFAULT_THREADS_MAX: Final = 8
 ResultT = TypeVar("ResultT")
 
 
-async def record_batches(
-    scan: Scan, layout: ArrowLayout, cache: SchemaCache, threads: int | None
+async def read_record_batches(
+    scan: OffsetRangeScan, layout: ArrowLayout, cache: SchemaCache, threads: int | None
 ) -> AsyncGenerator[pa.RecordBatch, None]:
     """Yield the records that `scan` reads as Arrow record batches. Raises ClientError.
 
     If there are no records, one empty batch is yielded.
     """
     is_empty = True
-    if layout.needs_schemas:
+    if layout.needs_registered_schemas:
         converted = _decode_with_schemas(layout, scan, cache, threads)
     else:
         converted = _map_in_threads(layout.convert_batch, scan, threads)
@@ -57,7 +57,7 @@ async def record_batches(
         yield pa.RecordBatch.from_pylist([], layout.schema)
 
 
-async def infer_schema(scan: Scan, keep_invalid: bool, threads: int | None) -> pa.Schema:
+async def infer_schema(scan: OffsetRangeScan, keep_invalid: bool, threads: int | None) -> pa.Schema:
     """Read all records of `scan`, and return an Arrow schema with every field of their JSON values.
 
     Raises ClientError, or ValueError if there are too many fields.
@@ -73,11 +73,11 @@ async def infer_schema(scan: Scan, keep_invalid: bool, threads: int | None) -> p
     async with aclosing(_map_in_threads(infer, scan, threads)) as types:
         async for found in types:
             known = json_types.widen_struct(known, found)
-    return json_types.schema_of(known)
+    return json_types.to_storable_schema(known)
 
 
 async def infer_registered_schema(
-    scan: Scan, cache: SchemaCache, keep_invalid: bool, threads: int | None
+    scan: OffsetRangeScan, cache: SchemaCache, keep_invalid: bool, threads: int | None
 ) -> pa.Schema:
     """Read all records of `scan`, and return an Arrow schema with every field of their values.
 
@@ -89,7 +89,7 @@ async def infer_registered_schema(
     registered: pa.StructType | None = None
 
     def infer(batch: pa.RecordBatch) -> tuple[pa.RecordBatch, list[int], Any]:
-        ids = schema_ids(batch["value"])
+        ids = find_schema_ids(batch["value"])
         return batch, ids, None if ids else ([], *infer_type(batch["value"], plain))
 
     async with aclosing(_map_in_threads(infer, scan, threads)) as batches:
@@ -106,19 +106,19 @@ async def infer_registered_schema(
                     reduce, registered_values.widen_struct, types, known
                 )
     if registered is None:
-        return json_types.schema_of(plain)
-    return registered_values.schema_of(registered, plain)
+        return json_types.to_storable_schema(plain)
+    return registered_values.merge_into_arrow_schema(registered, plain)
 
 
 async def _decode_with_schemas(
-    layout: ArrowLayout, scan: Scan, cache: SchemaCache, threads: int | None
+    layout: ArrowLayout, scan: OffsetRangeScan, cache: SchemaCache, threads: int | None
 ) -> AsyncGenerator[pa.RecordBatch, None]:
     """Yield the scan's batches, decoded with their registered schemas.
 
     One batch is converted at a time, because these values are decoded in Python, on one core.
     """
     async with aclosing(
-        _map_in_threads(lambda b: (b, schema_ids(b["value"])), scan, threads)
+        _map_in_threads(lambda b: (b, find_schema_ids(b["value"])), scan, threads)
     ) as batches:
         async for batch, ids in batches:
             yield await asyncio.to_thread(
@@ -127,7 +127,7 @@ async def _decode_with_schemas(
 
 
 async def _map_in_threads(
-    function: Callable[[pa.RecordBatch], ResultT], scan: Scan, threads: int | None
+    function: Callable[[pa.RecordBatch], ResultT], scan: OffsetRangeScan, threads: int | None
 ) -> AsyncGenerator[ResultT, None]:
     """Apply a function to the scan's record batches in threads, and yield the results in order."""
     if threads is None:
@@ -136,7 +136,7 @@ async def _map_in_threads(
     pool = ThreadPoolExecutor(threads, "streamlog arrow")
     pending: deque[Future[ResultT]] = deque()
     try:
-        async for chunk in _chunks(scan):
+        async for chunk in _read_in_chunks(scan):
             pending.append(pool.submit(lambda slices: function(to_record_batch(slices)), chunk))
             if len(pending) > threads:
                 yield await asyncio.wrap_future(pending.popleft())
@@ -146,10 +146,10 @@ async def _map_in_threads(
         pool.shutdown(wait=False, cancel_futures=True)
 
 
-async def _chunks(scan: Scan) -> AsyncGenerator[list[BatchSlice], None]:
+async def _read_in_chunks(scan: OffsetRangeScan) -> AsyncGenerator[list[BatchSlice], None]:
     chunk: list[BatchSlice] = []
     size_bytes = records = 0
-    async for each in scan.slices():
+    async for each in scan.batch_slices():
         chunk.append(each)
         size_bytes += each.batch.uncompressed_bytes
         records += each.batch.record_count

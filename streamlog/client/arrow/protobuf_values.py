@@ -32,9 +32,11 @@ class ProtobufValueDecoder:
     """Decodes record values of one protobuf message type into Arrow columns, one per field."""
 
     def __init__(self, message: type[Message]) -> None:
-        self._message = message
-        self._type, self._convert = message_conversion(message.DESCRIPTOR, lambda *_: True)
-        self.schema = pa.schema(self._type)
+        self._message_class = message
+        self._row_type, self._message_to_row = message_type_and_converter(
+            message.DESCRIPTOR, lambda *_: True
+        )
+        self.schema = pa.schema(self._row_type)
 
     def decode(self, values: pa.BinaryArray) -> tuple[list[pa.Array], dict[int, str]]:
         """Parse protobuf values into one Arrow array per field. Also return the problems by row."""
@@ -43,24 +45,26 @@ class ProtobufValueDecoder:
         for row, value in enumerate(values.to_pylist()):
             try:
                 if value is not None:
-                    rows[row] = self._convert(self._message.FromString(value))
+                    rows[row] = self._message_to_row(self._message_class.FromString(value))
             except (DecodeError, ValueError) as error:
-                invalid[row] = f"is not a valid {self._message.DESCRIPTOR.full_name} ({error})"
-        return pa.array(rows, self._type).flatten(), invalid
+                invalid[row] = (
+                    f"is not a valid {self._message_class.DESCRIPTOR.full_name} ({error})"
+                )
+        return pa.array(rows, self._row_type).flatten(), invalid
 
 
-def message_conversion(descriptor: Any, may_expand: MayExpand) -> Conversion:
+def message_type_and_converter(descriptor: Any, may_expand: MayExpand) -> Conversion:
     """Return the struct type of a message, and the function that converts a message to a row."""
-    return _struct_conversion(descriptor, (), may_expand)
+    return _struct_type_and_converter(descriptor, (), may_expand)
 
 
-def _struct_conversion(
+def _struct_type_and_converter(
     descriptor: Any, parents: tuple[str, ...], may_expand: MayExpand
 ) -> Conversion:
     types = {}
     readers = []
     for field in descriptor.fields:
-        types[field.name], convert = _field_conversion(
+        types[field.name], convert = _field_type_and_converter(
             field, (*parents, descriptor.full_name), may_expand
         )
         readers.append((field.name, field.has_presence, convert))
@@ -74,21 +78,25 @@ def _struct_conversion(
     return pa.struct(types), row
 
 
-def _field_conversion(field: Any, parents: tuple[str, ...], may_expand: MayExpand) -> Conversion:
+def _field_type_and_converter(
+    field: Any, parents: tuple[str, ...], may_expand: MayExpand
+) -> Conversion:
     if field.message_type is not None and field.message_type.GetOptions().map_entry:
         parts = field.message_type.fields
         (key, _), (kind, convert) = (
-            _element_conversion(each, parents, may_expand) for each in parts
+            _element_type_and_converter(each, parents, may_expand) for each in parts
         )
         return pa.map_(key, kind), lambda items: [(k, convert(items[k])) for k in sorted(items)]
-    kind, convert = _element_conversion(field, parents, may_expand)
+    kind, convert = _element_type_and_converter(field, parents, may_expand)
     # Protobuf 6 replaces `label` by `is_repeated`.
     if field.is_repeated if hasattr(field, "is_repeated") else field.label == field.LABEL_REPEATED:
         return pa.list_(kind), lambda items: list(map(convert, items))
     return kind, convert
 
 
-def _element_conversion(field: Any, parents: tuple[str, ...], may_expand: MayExpand) -> Conversion:
+def _element_type_and_converter(
+    field: Any, parents: tuple[str, ...], may_expand: MayExpand
+) -> Conversion:
     if field.enum_type is not None:
         names = {each.number: each.name for each in reversed(field.enum_type.values)}
         return pa.string(), lambda number: names.get(number) or str(number)
@@ -103,4 +111,4 @@ def _element_conversion(field: Any, parents: tuple[str, ...], may_expand: MayExp
     if nested.full_name in parents or not count or not may_expand(len(parents), count):
         # Arrow has no recursive types, Parquet no empty ones.
         return pa.binary(), lambda message: message.SerializePartialToString()
-    return _struct_conversion(nested, parents, may_expand)
+    return _struct_type_and_converter(nested, parents, may_expand)

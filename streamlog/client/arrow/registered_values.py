@@ -4,7 +4,7 @@ A reading may contain several schemas, and plain JSON objects between them. A fi
 type that covers them all. The resulting `pyarrow.Schema` carries a mark in its metadata, so whoever
 gets it as `values`, even in another process, looks for registered schemas too.
 
-Each batch takes three steps: `schema_ids` in a thread, `load_schemas` on the event loop, and then
+Each batch takes three steps: `find_schema_ids` in a thread, `load_schemas` on the event loop, and then
 `infer_type` or `RegisteredValueDecoder.decode` in a thread. The modules that need the extra `schemas` are
 imported only once a schema has been found.
 """
@@ -44,7 +44,7 @@ A value with any other id is treated as having no schema header.
 """
 
 
-def registry_mark_of(values: object) -> bytes | None:
+def registry_metadata_of(values: object) -> bytes | None:
     """Return the metadata entry that marks an Arrow schema as inferred from registered schemas.
 
     Return None if `values` has no such entry, or is not an Arrow schema.
@@ -52,7 +52,7 @@ def registry_mark_of(values: object) -> bytes | None:
     return (values.metadata or {}).get(REGISTRY_MARK_KEY) if isinstance(values, pa.Schema) else None
 
 
-def schema_ids(values: pa.BinaryArray) -> list[int]:
+def find_schema_ids(values: pa.BinaryArray) -> list[int]:
     """Return the schema registry ids with which these record values begin, in ascending order.
 
     A value that has no schema may begin with bytes that look like an id, and is included too.
@@ -90,7 +90,7 @@ async def load_schemas(cache: SchemaCache, ids: list[int]) -> SchemasById:
 
 
 @dataclass(slots=True)
-class _SchemaGroup:
+class _PayloadsOfSchema:
     """The payloads in a batch that share one registered schema and, in Protobuf, one message type."""
 
     schema_id: int
@@ -112,7 +112,11 @@ def infer_type(
     groups, plain, invalid = _group_by_schema(values, schemas)
     others = pa.array(map(plain.get, range(len(values))), pa.binary())
     known, not_json = json_values.infer_type(others, known)
-    return [_as_row_type(_conversion(group)[0]) for group in groups], known, invalid | not_json
+    return (
+        [_as_row_type(_arrow_type_and_converter(group)[0]) for group in groups],
+        known,
+        invalid | not_json,
+    )
 
 
 def widen_struct(known: pa.StructType, found: pa.StructType) -> pa.StructType:
@@ -127,13 +131,13 @@ def widen_struct(known: pa.StructType, found: pa.StructType) -> pa.StructType:
     return both
 
 
-def schema_of(registered: pa.StructType, plain: pa.StructType) -> pa.Schema:
+def merge_into_arrow_schema(registered: pa.StructType, plain: pa.StructType) -> pa.Schema:
     """Merge the struct types of the registered schemas and of plain JSON values into one Arrow schema.
 
     The result has the metadata key `REGISTRY_MARK_KEY`, so that its users look up registered schemas.
     """
     mark = ALSO_JSON if plain.num_fields else ONLY_SCHEMAS
-    return json_types.schema_of(widen_struct(registered, plain)).with_metadata(
+    return json_types.to_storable_schema(widen_struct(registered, plain)).with_metadata(
         {REGISTRY_MARK_KEY: mark}
     )
 
@@ -146,10 +150,10 @@ class RegisteredValueDecoder:
 
     def __init__(self, schema: pa.Schema) -> None:
         self.schema = pa.schema([each.with_nullable(True) for each in schema])
-        self._type = pa.struct(self.schema)
-        self._convert = converter_for(self._type)
-        self._convert_plain_json = converter_for(self._type, is_plain_json=True)
-        self._has_warned = False
+        self._row_type = pa.struct(self.schema)
+        self._value_to_row = converter_for(self._row_type)
+        self._convert_plain_json = converter_for(self._row_type, is_plain_json=True)
+        self._warned_of_dropped_field = False
 
     def decode(
         self, values: pa.BinaryArray, schemas: SchemasById
@@ -161,13 +165,13 @@ class RegisteredValueDecoder:
         groups, plain, invalid = _group_by_schema(values, schemas)
         rows: list[object] = [None] * len(values)
         for group in groups:
-            own, convert = _conversion(group)
+            own, convert = _arrow_type_and_converter(group)
             is_row = _as_row_type(own) == own
-            decoded = _decode_group(
+            decoded = _decode_payloads(
                 group, self._warn_on_dropped_fields(group, own, convert), invalid
             )
             if group.schema.schema_type == SchemaType.PROTOBUF:
-                if own == self._type:
+                if own == self._row_type:
                     for row, value in decoded:
                         rows[row] = value
                     continue
@@ -177,7 +181,7 @@ class RegisteredValueDecoder:
                 decoded = zip(messages, pa.array(messages.values(), own).to_pylist(), strict=True)
             for row, value in decoded:
                 rows[row] = _convert_or_mark_invalid(
-                    self._convert, value if is_row else {"value": value}, row, invalid
+                    self._value_to_row, value if is_row else {"value": value}, row, invalid
                 )
         for row, data in plain.items():
             try:
@@ -186,10 +190,10 @@ class RegisteredValueDecoder:
                 )
             except (ValueError, RecursionError) as error:
                 invalid[row] = f"has no registered schema, and is not a JSON object ({error})"
-        return pa.array(rows, self._type).flatten(), invalid
+        return pa.array(rows, self._row_type).flatten(), invalid
 
     def _warn_on_dropped_fields(
-        self, group: _SchemaGroup, own: pa.DataType, convert: ValueConverter
+        self, group: _PayloadsOfSchema, own: pa.DataType, convert: ValueConverter
     ) -> ValueConverter:
         """Wrap `convert` so that it logs one warning if a value has a field that would be dropped.
 
@@ -197,10 +201,10 @@ class RegisteredValueDecoder:
         the Arrow type of that schema.
         """
         schema_type = group.schema.schema_type
-        if self._has_warned or schema_type == SchemaType.AVRO:
+        if self._warned_of_dropped_field or schema_type == SchemaType.AVRO:
             return convert
         # A declared field is never reported, because the caller may have chosen fewer columns.
-        known = common_type(self._type, _as_row_type(own))
+        known = common_type(self._row_type, _as_row_type(own))
         kind = known if _as_row_type(own) == own else known.field("value").type
 
         def watch(value: Any) -> object:
@@ -211,17 +215,17 @@ class RegisteredValueDecoder:
                 value.DiscardUnknownFields()
                 if value.ByteSize() != size_bytes:
                     what = "an unknown Protobuf field"
-            elif path := _path_without_column(value, kind):
+            elif path := _find_dropped_property(value, kind):
                 what = f"the property {format_field_path(path)!r}"
-            if what and not self._has_warned:
-                self._has_warned = True
+            if what and not self._warned_of_dropped_field:
+                self._warned_of_dropped_field = True
                 LOG.warning("field_left_out", extra={"schema_id": group.schema_id, "what": what})
             return converted
 
         return watch
 
 
-def _path_without_column(value: Any, kind: pa.DataType) -> tuple[str | int, ...]:
+def _find_dropped_property(value: Any, kind: pa.DataType) -> tuple[str | int, ...]:
     """Return the path of the first property in a JSON value that the Arrow type lacks, or `()`."""
     steps: Iterable[tuple[str | int, Any]]
     if type(value) is dict and (pa.types.is_struct(kind) or pa.types.is_map(kind)):
@@ -239,7 +243,7 @@ def _path_without_column(value: Any, kind: pa.DataType) -> tuple[str | int, ...]
             return (step,)
         if type(each) in (dict, list):
             inner = kind.field(step).type if is_struct else _item_type(kind)
-            if path := _path_without_column(each, inner):
+            if path := _find_dropped_property(each, inner):
                 return (step, *path)
     return ()
 
@@ -250,7 +254,7 @@ def _item_type(kind: pa.DataType) -> pa.DataType:
 
 def _group_by_schema(
     values: pa.BinaryArray, schemas: SchemasById
-) -> tuple[list[_SchemaGroup], dict[int, bytes], ProblemsByRow]:
+) -> tuple[list[_PayloadsOfSchema], dict[int, bytes], ProblemsByRow]:
     """Sort a batch's record values by the schema id in their headers.
 
     Return the payloads of each schema in ascending order of id, the values without a schema by row, and
@@ -259,7 +263,7 @@ def _group_by_schema(
     if any(isinstance(each, Schema) for each in schemas.values()):
         from streamlog.schemas.structure import structure_of
 
-    groups: dict[tuple[int, object], _SchemaGroup] = {}
+    groups: dict[tuple[int, object], _PayloadsOfSchema] = {}
     plain: dict[int, bytes] = {}
     invalid: ProblemsByRow = {}
     for row, value in enumerate(values.to_pylist()):
@@ -274,18 +278,18 @@ def _group_by_schema(
             try:
                 key = schema_id, structure_of(schema, payload)
             except InvalidPayload as error:
-                invalid[row] = _mismatch_text(schema_id, error)
+                invalid[row] = _describe_schema_mismatch(schema_id, error)
                 continue
             if key not in groups:
-                groups[key] = _SchemaGroup(schema_id, schema, key[1])
+                groups[key] = _PayloadsOfSchema(schema_id, schema, key[1])
             groups[key].payloads[row] = payload
     return sorted(groups.values(), key=lambda group: group.schema_id), plain, invalid
 
 
-def _conversion(group: _SchemaGroup) -> Conversion:
-    from streamlog.client.arrow.schema_types import conversion_of
+def _arrow_type_and_converter(group: _PayloadsOfSchema) -> Conversion:
+    from streamlog.client.arrow.schema_types import derive_type_and_converter
 
-    return conversion_of(group.structure)
+    return derive_type_and_converter(group.structure)
 
 
 def _as_row_type(kind: pa.DataType) -> pa.StructType:
@@ -293,8 +297,8 @@ def _as_row_type(kind: pa.DataType) -> pa.StructType:
     return kind if pa.types.is_struct(kind) and kind.num_fields else pa.struct({"value": kind})
 
 
-def _decode_group(
-    group: _SchemaGroup, convert: ValueConverter, invalid: ProblemsByRow
+def _decode_payloads(
+    group: _PayloadsOfSchema, convert: ValueConverter, invalid: ProblemsByRow
 ) -> Iterator[tuple[int, Any]]:
     from streamlog.schemas.structure import message_of
 
@@ -307,7 +311,7 @@ def _decode_group(
             else:
                 yield row, convert(schema.decode(payload, native=True))
         except ValueError as error:
-            invalid[row] = _mismatch_text(group.schema_id, error)
+            invalid[row] = _describe_schema_mismatch(group.schema_id, error)
 
 
 def _convert_or_mark_invalid(
@@ -316,14 +320,14 @@ def _convert_or_mark_invalid(
     try:
         return None if value is None else fit(value)
     except InvalidPayload as error:
-        invalid[row] = f"does not fit the columns ({_error_as_clause(error)})"
+        invalid[row] = f"does not fit the columns ({_error_text_mid_sentence(error)})"
         return None
 
 
-def _mismatch_text(schema_id: int, error: ValueError) -> str:
-    return f"does not match schema {schema_id} ({_error_as_clause(error)})"
+def _describe_schema_mismatch(schema_id: int, error: ValueError) -> str:
+    return f"does not match schema {schema_id} ({_error_text_mid_sentence(error)})"
 
 
-def _error_as_clause(error: ValueError) -> str:
+def _error_text_mid_sentence(error: ValueError) -> str:
     text = str(error).removesuffix(".")
     return text[:1].lower() + text[1:]

@@ -17,7 +17,7 @@ from typing import Any, Final
 import pyarrow as pa
 
 from streamlog.client.arrow.json_types import DEPTH_MAX
-from streamlog.client.arrow.protobuf_values import Conversion, message_conversion
+from streamlog.client.arrow.protobuf_values import Conversion, message_type_and_converter
 from streamlog.client.arrow.widening import common_type, decimal_type, field_count
 from streamlog.schemas.avro.logical import logical_type
 from streamlog.schemas.avro.types import AvroType
@@ -81,7 +81,7 @@ class TooManyFields(ValueError):
 
 
 @lru_cache(maxsize=64)
-def conversion_of(structure: Any) -> Conversion:
+def derive_type_and_converter(structure: Any) -> Conversion:
     """Return the Arrow type for an Avro type, a JSON Schema or a Protobuf descriptor, with a converter.
 
     The converter turns a Protobuf message into a row of that type. For Avro and JSON, it returns its
@@ -103,7 +103,7 @@ def _derive_at_depth(structure: Any, depth_max: int) -> Conversion | None:
 
     Return None if the type has too many fields, or takes too many steps to derive.
     """
-    walk = _TypeDerivation(depth_max)
+    walk = _ArrowTypeDeriver(depth_max)
     found: Conversion
     try:
         if isinstance(structure, AvroType):
@@ -111,13 +111,13 @@ def _derive_at_depth(structure: Any, depth_max: int) -> Conversion | None:
         elif isinstance(structure, JsonSchemaNode):
             found = walk.json([structure], ()), lambda value: value
         else:
-            found = message_conversion(structure, walk.may_expand)
+            found = message_type_and_converter(structure, walk.may_expand)
     except (LimitExceeded, RecursionError):
         return None
     return found if field_count(found[0]) <= FIELDS_MAX else None
 
 
-class _TypeDerivation:
+class _ArrowTypeDeriver:
     """One attempt to derive an Arrow type from a schema, down to a maximum depth.
 
     In its methods, `parents` identifies the enclosing types, outermost first.
@@ -125,22 +125,22 @@ class _TypeDerivation:
 
     def __init__(self, depth_max: int) -> None:
         self._depth_max = depth_max
-        self._budget = StepBudget(STEPS_MAX)
+        self._step_budget = StepBudget(STEPS_MAX)
 
     def may_expand(self, depth: int, fields: int) -> bool:
         """Return whether a nested type at this depth is expanded into fields, rather than stored whole.
 
         Raises LimitExceeded once the derivation has taken too many steps.
         """
-        self._budget.spend(1 + fields * (depth < self._depth_max))
+        self._step_budget.spend(1 + fields * (depth < self._depth_max))
         return depth < self._depth_max
 
     def from_avro(self, node: AvroType, parents: tuple[AvroType, ...]) -> pa.DataType:
-        self._budget.spend()
+        self._step_budget.spend()
         if node.kind == "union":
             return _common_type_of_all(self.from_avro(branch, parents) for branch in node.children)
         if node.kind in _AVRO_TYPES:
-            return _avro_scalar(node)
+            return _from_avro_scalar(node)
         if node in parents or not self.may_expand(len(parents), len(node.fields)):
             return pa.string()
         parents = (*parents, node)
@@ -157,9 +157,9 @@ class _TypeDerivation:
         """Return the Arrow type for the JSON values that match all of these JSON Schema nodes."""
         if frozenset(nodes) in parents:
             return pa.string()
-        return self._json_choices([], nodes, (*parents, frozenset(nodes)))
+        return self._from_json_branches([], nodes, (*parents, frozenset(nodes)))
 
-    def _json_choices(
+    def _from_json_branches(
         self,
         known: list[JsonSchemaNode],
         nodes: list[JsonSchemaNode],
@@ -172,7 +172,7 @@ class _TypeDerivation:
         added = list(dict.fromkeys(nodes))
         seen = set(added)
         for node in added:
-            self._budget.spend(1 + len(node.all_of) + len(known) // 8)
+            self._step_budget.spend(1 + len(node.all_of) + len(known) // 8)
             added += [part for part in node.all_of if part not in seen]
             seen.update(node.all_of)
         branches = [each for node in added for each in (*node.any_of, *node.one_of)]
@@ -181,29 +181,29 @@ class _TypeDerivation:
         for node in added:
             branches += [*(node.condition or ())[1:], *node.dependent_schemas.values()]
         if not branches:
-            return self._json_type([*known, *added], parents)
+            return self._from_json_type_keyword([*known, *added], parents)
         return _common_type_of_all(
-            self._json_choices([*known, *added], [b], parents) for b in branches
+            self._from_json_branches([*known, *added], [b], parents) for b in branches
         )
 
-    def _json_type(
+    def _from_json_type_keyword(
         self, nodes: list[JsonSchemaNode], parents: tuple[frozenset[JsonSchemaNode], ...]
     ) -> pa.DataType:
-        kinds = ALL_KINDS.intersection(*map(_json_kinds, nodes))
+        kinds = ALL_KINDS.intersection(*map(_allowed_json_types, nodes))
         if kinds == ALL_KINDS:  # A schema that lists properties but no type means an object.
             kinds = kinds if not any(node.properties for node in nodes) else frozenset(["object"])
         if kinds == ALL_KINDS:
             return pa.string()
         builders: dict[str, Callable[..., pa.DataType]] = {
-            "array": self._json_array,
-            "object": self._json_object,
+            "array": self._from_json_array,
+            "object": self._from_json_object,
         }
         return _common_type_of_all(
             _JSON_TYPES[kind] if kind in _JSON_TYPES else builders[kind](nodes, parents)
             for kind in sorted(kinds)
         )
 
-    def _json_array(
+    def _from_json_array(
         self, nodes: list[JsonSchemaNode], parents: tuple[frozenset[JsonSchemaNode], ...]
     ) -> pa.DataType:
         if not self.may_expand(len(parents) - 1, 1):
@@ -212,12 +212,12 @@ class _TypeDerivation:
         choices = [*([item] for node in nodes for item in node.prefix_items), others]
         return pa.list_(_common_type_of_all(self.json(choice, parents) for choice in choices))
 
-    def _json_object(
+    def _from_json_object(
         self, nodes: list[JsonSchemaNode], parents: tuple[frozenset[JsonSchemaNode], ...]
     ) -> pa.DataType:
         properties: dict[str, list[JsonSchemaNode]] = {}
         for node in nodes:
-            self._budget.spend(len(node.properties) // 8)
+            self._step_budget.spend(len(node.properties) // 8)
             for name, child in node.properties.items():
                 properties.setdefault(name, []).append(child)
         if not self.may_expand(len(parents) - 1, len(properties)):
@@ -233,7 +233,7 @@ def _common_type_of_all(kinds: Iterable[pa.DataType]) -> pa.DataType:
     return reduce(common_type, kinds, pa.null())
 
 
-def _avro_scalar(node: AvroType) -> pa.DataType:
+def _from_avro_scalar(node: AvroType) -> pa.DataType:
     logical = logical_type(node)
     if logical == "decimal":
         return decimal_type(node.properties["precision"], node.properties.get("scale", 0))
@@ -242,7 +242,7 @@ def _avro_scalar(node: AvroType) -> pa.DataType:
     return _AVRO_TYPES[logical or node.kind]
 
 
-def _json_kinds(node: JsonSchemaNode) -> frozenset[str]:
+def _allowed_json_types(node: JsonSchemaNode) -> frozenset[str]:
     if node.values is None or node.kinds != ALL_KINDS:
         return node.kinds
     kinds = {_JSON_KINDS[type(value)] for value in node.values.values()}

@@ -17,7 +17,7 @@ from streamlog.client.arrow.protobuf_values import ProtobufValueDecoder
 from streamlog.client.arrow.registered_values import (
     RegisteredValueDecoder,
     SchemasById,
-    registry_mark_of,
+    registry_metadata_of,
 )
 from streamlog.client.errors import RecordUndecodable
 
@@ -59,9 +59,9 @@ class ArrowLayout:
 
         If `values` was "json" or "schema", the caller must pass the inferred Arrow schema instead.
         """
-        self._decoder = _decoder_of(values)
+        self._decoder = _choose_value_decoder(values)
         self._keep_invalid = keep_invalid
-        self.needs_schemas = isinstance(self._decoder, RegisteredValueDecoder)
+        self.needs_registered_schemas = isinstance(self._decoder, RegisteredValueDecoder)
         self.schema = RECORD_SCHEMA
         self.renamed_fields: dict[str, str] = {}
         """The column name of each field whose own name collides with a built-in column."""
@@ -77,7 +77,7 @@ class ArrowLayout:
     ) -> pa.RecordBatch:
         """Replace a record batch's column of raw values with their decoded fields. Raises InvalidValue.
 
-        If `needs_schemas` is set, pass the registered schemas that the values name. Any thread may call
+        If `needs_registered_schemas` is set, pass the registered schemas that the values name. Any thread may call
         this method.
         """
         if self._decoder is None:
@@ -112,12 +112,14 @@ def column_names(fields: Sequence[str], reserved: Collection[str]) -> list[str]:
     return names
 
 
-def _decoder_of(
+def _choose_value_decoder(
     values: object,
 ) -> JsonValueDecoder | ProtobufValueDecoder | RegisteredValueDecoder | None:
     if isinstance(values, pa.Schema):
         return (
-            RegisteredValueDecoder(values) if registry_mark_of(values) else JsonValueDecoder(values)
+            RegisteredValueDecoder(values)
+            if registry_metadata_of(values)
+            else JsonValueDecoder(values)
         )
     if isinstance(values, type) and issubclass(values, Message):
         return ProtobufValueDecoder(values)

@@ -36,10 +36,10 @@ def common_type(one: pa.DataType, other: pa.DataType) -> pa.DataType:
         )
     if pa.types.is_list(one) and pa.types.is_list(other):
         return pa.list_(common_type(one.value_type, other.value_type))
-    return _common_scalar(one, other)
+    return _common_scalar_type(one, other)
 
 
-def storable_type(kind: pa.DataType) -> pa.DataType:
+def parquet_compatible_type(kind: pa.DataType) -> pa.DataType:
     """Replace null and structs without fields by string, because Parquet has no such types."""
     empty = (pa.null(), pa.struct([]))
     return replace_leaf_types(kind, lambda leaf: pa.string() if leaf in empty else leaf)
@@ -68,7 +68,7 @@ def decimal_type(precision: int, scale: int) -> pa.DataType:
     return pa.decimal128(precision, scale) if precision <= DECIMAL_DIGITS_MAX else pa.string()
 
 
-def _common_scalar(one: pa.DataType, other: pa.DataType) -> pa.DataType:
+def _common_scalar_type(one: pa.DataType, other: pa.DataType) -> pa.DataType:
     both = (one, other)
     types = pa.types
     if all(map(types.is_integer, both)):

@@ -22,7 +22,7 @@ class Backoff:
     random: ClientRandom
     failures: int = 0
 
-    def next_ms(self) -> float:
+    def next_delay_ms(self) -> float:
         """Count a failure, and return how long to wait."""
         wait_ms = min(self.limit_ms, self.first_ms * float(1 << min(self.failures, 30)))
         self.failures += 1
@@ -51,7 +51,7 @@ class RetryBudget:
 
         Return False without sleeping if the call's deadline would pass meanwhile.
         """
-        wait_ms = max(self._backoff.next_ms(), least_ms)
+        wait_ms = max(self._backoff.next_delay_ms(), least_ms)
         if wait_ms >= self.remaining_ms:
             return False
         await asyncio.sleep(wait_ms / 1_000)

@@ -21,10 +21,10 @@ from typing import Final, TypeVar
 
 from google.protobuf.message import Message
 
-from streamlog.client.arguments import as_ms, check_range, checked_texts, topic_name
+from streamlog.client.arguments import as_ms, check_range, checked_string_list, topic_name
 from streamlog.client.connections.backoff import RETRY_MS_FIRST, RETRY_MS_MAX, Backoff, RetryBudget
 from streamlog.client.connections.connection import NodeConnection, NodeConnectionPool, ResponseT
-from streamlog.client.connections.real_environment import environment_of
+from streamlog.client.connections.real_environment import build_environment
 from streamlog.client.errors import (
     ClientError,
     ConnectionLost,
@@ -32,7 +32,7 @@ from streamlog.client.errors import (
     TlsFailed,
     TopicUnknown,
     copy_error,
-    from_wire,
+    error_from_proto,
     is_access_error,
     local_error,
 )
@@ -138,9 +138,9 @@ class ClusterMetadata:
         security: Security | None = None,
         environment: Environment | None = None,
     ) -> None:
-        self.policy = call_policy(policy)
+        self.policy = checked_call_policy(policy)
         self._bootstrap = parse_bootstrap(bootstrap)
-        self.environment = environment_of(client_id, security, environment)
+        self.environment = build_environment(client_id, security, environment)
         self.connections = NodeConnectionPool(self.environment, client_id, self._is_reported_down)
         self._addresses: dict[int, str] = {}
         self._fallback_addresses: Sequence[str] = ()
@@ -152,10 +152,10 @@ class ClusterMetadata:
         """The topics that were found once. They are kept fresh, even if they are recreated."""
         self._awaited_topics: dict[str, None] = {}
         """The topics that a caller is waiting for."""
-        self._errors: dict[str, ClientError] = {}
+        self._topic_errors: dict[str, ClientError] = {}
         self._listeners: list[Callable[[], None]] = []
-        self._rotation = int(self.environment.random.random() * 1024)
-        self._avoided_until_ms: dict[str, float] = {}
+        self._round_robin_counter = int(self.environment.random.random() * 1024)
+        self._node_avoided_until_ms: dict[str, float] = {}
         self._response_count = 0
         self._refresh_count = 0
         """The number of responses that covered all tracked topics."""
@@ -172,21 +172,21 @@ class ClusterMetadata:
         """Return the topic from the cache, or None."""
         return self._topics.get(name)
 
-    def is_tracked(self, name: str) -> bool:
+    def is_topic_tracked(self, name: str) -> bool:
         """Return whether refreshes include this topic, because it was found or is being looked up."""
         return name in self._tracked_topics or name in self._awaited_topics
 
     def topic_error(self, name: str) -> ClientError | None:
         """Return the error that the latest metadata response reported for this topic, or None."""
-        return self._errors.get(name)
+        return self._topic_errors.get(name)
 
-    def name_of(self, topic_id: int) -> str:
+    def topic_name_of(self, topic_id: int) -> str:
         """Return the name of a cached topic, or ""."""
         return self._topic_names_by_id.get(topic_id, "")
 
     def access_error(self, name: str) -> ClientError | None:
         """Return the login or permission error that denies the client this topic's metadata, if any."""
-        error = self._errors.get(name)
+        error = self._topic_errors.get(name)
         return self._login_error or (error if isinstance(error, PermissionDenied) else None)
 
     def leader_address(self, topic_id: int, partition: int) -> str | None:
@@ -214,7 +214,7 @@ class ClusterMetadata:
         view.leader_term = term
         return is_news
 
-    def note_not_leader(self, topic_id: int, partition: int, error: ClientError) -> bool:
+    def apply_not_leader_hint(self, topic_id: int, partition: int, error: ClientError) -> bool:
         """Cache the leader that a NOT_LEADER error names, and return whether that changed the cache."""
         try:
             node_id = int(error.metadata.get("leader_node_id", "0"))
@@ -232,7 +232,7 @@ class ClusterMetadata:
 
     # Requests ------------------------------------------------------------------------------
 
-    def on_change(self, listener: Callable[[], None]) -> None:
+    def add_refresh_listener(self, listener: Callable[[], None]) -> None:
         """Register a function to call after each refresh."""
         self._listeners.append(listener)
 
@@ -277,13 +277,15 @@ class ClusterMetadata:
             while (view := self._topics.get(name)) is None or len(view.partitions) < partitions:
                 self._awaited_topics[name] = None
                 try:
-                    await self._request_shared(seen, begun_ms + total_ms - now_ms())
+                    await self._fetch_or_share_response(seen, begun_ms + total_ms - now_ms())
                 except ClientError:
-                    if name in self._topics or name not in self._errors:
+                    if name in self._topics or name not in self._topic_errors:
                         raise
-                    raise copy_error(self._errors[name]) from None  # An earlier response says more.
+                    raise copy_error(
+                        self._topic_errors[name]
+                    ) from None  # An earlier response says more.
                 seen = self._response_count
-                view, error = self._topics.get(name), self._errors.get(name)
+                view, error = self._topics.get(name), self._topic_errors.get(name)
                 if view is None and error is None:
                     continue  # The shared request began before this topic was sought.
                 if now_ms() >= deadline_ms or (error and error.reason != Reason.UNKNOWN_TOPIC.name):
@@ -292,7 +294,7 @@ class ClusterMetadata:
                         raise copy_error(error)
                     break
                 if view is None or len(view.partitions) < partitions:
-                    await asyncio.sleep(backoff.next_ms() / 1000)
+                    await asyncio.sleep(backoff.next_delay_ms() / 1000)
         finally:
             self._awaited_topics.pop(name, None)
         self._tracked_topics[name] = None
@@ -333,11 +335,11 @@ class ClusterMetadata:
 
         Raises ClientError if no node answers within `total_timeout_ms`.
         """
-        await self._request_shared(
+        await self._fetch_or_share_response(
             self._refresh_count, self.policy.total_timeout_ms, everything=True
         )
 
-    async def _request_shared(
+    async def _fetch_or_share_response(
         self, seen: int, timeout_ms: float, *, everything: bool = False
     ) -> None:
         """Send a metadata request, unless another caller's request has been answered in the meantime.
@@ -368,7 +370,9 @@ class ClusterMetadata:
         """Request and cache the metadata of these topics, without a timeout."""
         names = sorted(topics)
         relevant = {**self._awaited_topics, **self._tracked_topics}
-        self._errors = {name: error for name, error in self._errors.items() if name in relevant}
+        self._topic_errors = {
+            name: error for name, error in self._topic_errors.items() if name in relevant
+        }
         for first in range(0, max(1, len(names)), TOPICS_PER_REQUEST_MAX):
             answer = await self.call_any_node(
                 GetMetadataRequest(topics=names[first : first + TOPICS_PER_REQUEST_MAX]),
@@ -408,7 +412,7 @@ class ClusterMetadata:
                     self._notify_listeners()
                 else:
                     self._refresh_wanted.set()
-            await asyncio.sleep(backoff.next_ms() / 1000)
+            await asyncio.sleep(backoff.next_delay_ms() / 1000)
 
     async def call_any_node(
         self,
@@ -473,7 +477,7 @@ class ClusterMetadata:
         Live nodes come first, in rotating order, then the bootstrap addresses, and then the fallback
         addresses. `bootstrap_first` swaps the first two groups. Nodes that recently timed out come last.
         """
-        self._rotation += 1
+        self._round_robin_counter += 1
         live = [
             self._addresses[node_id]
             for node_id in self._live_node_ids
@@ -483,18 +487,20 @@ class ClusterMetadata:
         groups = (live, self._bootstrap)
         first = reversed(groups) if self.policy.bootstrap_first else groups
         for addresses in (*first, self._fallback_addresses):
-            start = self._rotation % len(addresses) if addresses else 0
+            start = self._round_robin_counter % len(addresses) if addresses else 0
             for address in (*addresses[start:], *addresses[:start]):
                 order[address] = None
         now_ms = self.environment.clock.monotonic_ms()
-        avoided = self._avoided_until_ms = {
-            address: at_ms for address, at_ms in self._avoided_until_ms.items() if now_ms < at_ms
+        avoided = self._node_avoided_until_ms = {
+            address: at_ms
+            for address, at_ms in self._node_avoided_until_ms.items()
+            if now_ms < at_ms
         }
         return [self.connections.to(each) for each in sorted(order, key=avoided.__contains__)]
 
     def avoid_silent_node(self, address: str) -> None:
         """For a while, try an unresponsive node after all others, because calls to it time out."""
-        self._avoided_until_ms[address] = (
+        self._node_avoided_until_ms[address] = (
             self.environment.clock.monotonic_ms() + SILENT_NODE_AVOID_MS
         )
 
@@ -534,13 +540,13 @@ class ClusterMetadata:
         self._live_node_ids = {node.node_id: None for node in answer.nodes if node.live}
         for topic in answer.topics:
             if topic.HasField("error"):
-                error = self._errors[topic.name] = from_wire(topic.error)
+                error = self._topic_errors[topic.name] = error_from_proto(topic.error)
                 if not isinstance(error, PermissionDenied):
                     # A denied topic stays cached, so that its leaders can report when the denial
                     # ends.
                     self._forget_topic(topic.name)
             else:
-                self._errors.pop(topic.name, None)
+                self._topic_errors.pop(topic.name, None)
                 self._cache_topic(topic)
 
     def _forget_topic(self, name: str) -> None:
@@ -594,7 +600,7 @@ def _more_informative_error(new: ClientError, old: ClientError | None) -> Client
     return new
 
 
-def call_policy(policy: CallPolicy | None) -> CallPolicy:
+def checked_call_policy(policy: CallPolicy | None) -> CallPolicy:
     """Return the given policy, or the default one. Raises TypeError."""
     if policy is not None and not isinstance(policy, CallPolicy):
         raise TypeError(f"policy is {policy!r}, of type {type(policy).__name__}; give a CallPolicy")
@@ -611,7 +617,7 @@ def parse_bootstrap(bootstrap: str | Sequence[str]) -> tuple[str, ...]:
     parts = (
         bootstrap.split(",")
         if isinstance(bootstrap, str)
-        else checked_texts("bootstrap", bootstrap)
+        else checked_string_list("bootstrap", bootstrap)
     )
     addresses = tuple(part.strip() for part in parts if part.strip())
     for address in addresses:

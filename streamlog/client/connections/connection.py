@@ -18,12 +18,12 @@ from typing import Any, Final, TypeVar
 from google.protobuf.message import DecodeError, Message
 
 from streamlog.client.arguments import check_text
-from streamlog.client.connections.node_watch import NodeWatch
+from streamlog.client.connections.node_watch import FrozenNodeDetector
 from streamlog.client.errors import (
     ClientError,
     ConnectionLost,
     DataCorrupt,
-    from_transport,
+    error_from_transport,
     local_error,
 )
 from streamlog.client.transport import (
@@ -66,26 +66,28 @@ class NodeConnection:
         self.address = address
         self._channel = channel
         self._pool = pool
-        self._limits: NodeHandshake | None = None
+        self._handshake_result: NodeHandshake | None = None
         self._handshake_lock = asyncio.Lock()
         self.node_id = 0
         """The id that the node gave in its last handshake, or 0 before the first."""
-        self.watch = NodeWatch(address, self._answers_ping, partial(pool.is_reported_down, self))
+        self.watch = FrozenNodeDetector(
+            address, self._answers_ping, partial(pool.is_reported_down, self)
+        )
 
     async def ready(self) -> NodeHandshake:
         """Return the node's handshake, and perform the handshake first if necessary.
 
         Raises ClientError with `indefinite` False, because the caller's own request has not been sent.
         """
-        if self._limits is None:
+        if self._handshake_result is None:
             async with self._handshake_lock:
-                if self._limits is None:
-                    self._limits = await self._handshake()
-        return self._limits
+                if self._handshake_result is None:
+                    self._handshake_result = await self._perform_handshake()
+        return self._handshake_result
 
     def forget_handshake(self) -> None:
         """Require a new handshake, because the connection broke."""
-        self._limits = None
+        self._handshake_result = None
 
     async def unary(
         self,
@@ -100,7 +102,7 @@ class NodeConnection:
         The request's type selects the gRPC method. The timeout also applies to the handshake. Pass
         `handshake=False` for a node that has not joined its cluster, because it answers no handshake.
         """
-        if self._limits is None and handshake:
+        if self._handshake_result is None and handshake:
             try:
                 async with asyncio.timeout(timeout_ms / 1000):
                     await self.ready()
@@ -122,12 +124,12 @@ class NodeConnection:
     async def _call(
         self, request: Message, response: type[ResponseT], timeout_ms: float
     ) -> ResponseT:
-        method = method_of(request)
+        method = grpc_method_path(request)
         encoded = request.SerializeToString(deterministic=True)
         try:
             answer = await self._channel.unary(method, encoded, timeout_ms)
         except TransportError as failure:
-            error = from_transport(failure, self.address)
+            error = error_from_transport(failure, self.address)
             if isinstance(error, ConnectionLost):
                 self.forget_handshake()
             raise error from None
@@ -157,7 +159,7 @@ class NodeConnection:
             return not isinstance(error, ConnectionLost)
         return True
 
-    async def _handshake(self) -> NodeHandshake:
+    async def _perform_handshake(self) -> NodeHandshake:
         try:
             answer = await self.watch.wait(
                 self._call(self._handshake_request(), HandshakeResponse, HANDSHAKE_TIMEOUT_MS)
@@ -165,7 +167,7 @@ class NodeConnection:
         except ClientError as error:
             error.indefinite = False  # The real request has not been sent yet.
             raise
-        self._pool.check_cluster(answer.cluster_id, self.address)
+        self._pool.check_same_cluster(answer.cluster_id, self.address)
         self.node_id = answer.node_id
         return NodeHandshake(
             node_id=answer.node_id,
@@ -209,7 +211,7 @@ class NodeConnectionPool:
             connection = self._by_address[address] = NodeConnection(address, channel, self)
         return connection
 
-    def check_cluster(self, cluster_id: str, address: str) -> None:
+    def check_same_cluster(self, cluster_id: str, address: str) -> None:
         """Refuse a node that belongs to a different cluster than the first one that answered."""
         if not self.cluster_id:
             self.cluster_id = cluster_id
@@ -230,7 +232,7 @@ class NodeConnectionPool:
             await connection.close()
 
 
-def method_of(request: Message) -> str:
+def grpc_method_path(request: Message) -> str:
     """Return the path of the unary method that takes this request.
 
     Each proto file has one service, and the request of its method `X` is named `XRequest`.
@@ -239,7 +241,9 @@ def method_of(request: Message) -> str:
     return f"/{service.full_name}/{request.DESCRIPTOR.name.removesuffix('Request')}"
 
 
-async def all_pages(request: Any, call: Callable[[], Awaitable[ResponseT]]) -> list[ResponseT]:
+async def fetch_all_pages(
+    request: Any, call: Callable[[], Awaitable[ResponseT]]
+) -> list[ResponseT]:
     """Fetch every page of a paginated listing, and return the responses.
 
     `call` must send `request`. This function sets the request's `page_token` between the calls.
@@ -277,7 +281,7 @@ async def receive_until_closed(
         stream.cancel()
         return error
     except TransportError as failure:
-        return from_transport(failure, address)
+        return error_from_transport(failure, address)
     except DecodeError:
         stream.cancel()
         why = f"sent an invalid {response.__name__}"

@@ -44,7 +44,7 @@ def read_pem_file(name: str, path: Path, *, secret: bool = False, once: bool = F
     return read_and_decode(decode, name, path, secret=secret, once=once)
 
 
-def read_secret(name: str, path: Path, *, once: bool = False) -> str:
+def read_secrets_file(name: str, path: Path, *, once: bool = False) -> str:
     """Return the text of a file with several secrets, such as a list of API keys."""
     # Comments may be in any encoding.
     return read_and_decode(

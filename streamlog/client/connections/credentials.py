@@ -12,7 +12,7 @@ from typing import Final
 
 from google.protobuf.message import DecodeError
 
-from streamlog.client.callbacks import as_application_error, log_failure, name_of
+from streamlog.client.callbacks import as_application_error, function_name, log_callback_failure
 from streamlog.client.connections.credential_files import (
     REREAD_INTERVAL_MS,
     absolute_path,
@@ -63,17 +63,17 @@ class _Secret:
         checked: Callable[[str, object], str],
         environment: Environment,
     ) -> None:
-        self._name = f"{name}_file"
+        self._file_argument_name = f"{name}_file"
         self._validate = checked
-        self._offload = environment.offload
+        self._run_in_thread = environment.offload
         self._read_file = read_password if name == "password" else read_token
-        file = getattr(security, self._name)
+        file = getattr(security, self._file_argument_name)
         self._path = absolute_path(file) if file else None
         self._value = self._read() if file else checked(name, getattr(security, name))
 
     def _read(self) -> str:
         assert self._path is not None
-        return self._validate(self.origin, self._read_file(self._name, self._path))
+        return self._validate(self.origin, self._read_file(self._file_argument_name, self._path))
 
     @property
     def origin(self) -> str:
@@ -81,12 +81,12 @@ class _Secret:
 
         It is "" for a secret that was given directly.
         """
-        return "" if self._path is None else f"{self._name} {self._path}"
+        return "" if self._path is None else f"{self._file_argument_name} {self._path}"
 
     async def newest(self) -> str:
         if self._path is not None:
             with suppress(ValueError):  # The file is being replaced.
-                self._value = await self._offload(self._read)
+                self._value = await self._run_in_thread(self._read)
         return self._value
 
 
@@ -109,7 +109,7 @@ class FunctionTokenSource:
 
     def __init__(self, function: TokenFunction, environment: Environment) -> None:
         self._function = function
-        self._offload = environment.offload
+        self._run_in_thread = environment.offload
         self._failure_reason = Reason.AUTHENTICATION_FAILED
         """The reason to report when the function fails.
 
@@ -118,16 +118,16 @@ class FunctionTokenSource:
 
     async def issue(self) -> IssuedToken:
         """Get a token from the application's function. Raises NotSent if the function fails."""
-        name = f"the token function {name_of(self._function)}"
+        name = f"the token function {function_name(self._function)}"
         try:
-            result = await self._offload(self._function)
+            result = await self._run_in_thread(self._function)
             if isawaitable(result):
                 async with asyncio.timeout(FUNCTION_TIMEOUT_MS / 1_000):
                     result = await result
         except BaseException as error:
             if isinstance(error, asyncio.CancelledError) and as_application_error(error) is None:
                 raise
-            log_failure(self._function)
+            log_callback_failure(self._function)
             message = f"{name} raised {type(error).__name__}; the log has the traceback"
             raise login_error(self._failure_reason, message, FUNCTION_PAUSE_MS) from None
         try:

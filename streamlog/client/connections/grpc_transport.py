@@ -146,17 +146,17 @@ class _GrpcStream:
         self, call: Any | None, diagnose: Callable[[TransportError], Awaitable[TransportError]]
     ) -> None:
         self._call = call
-        self._diagnose = diagnose
+        self._explain_error = diagnose
         self._has_begun = False
 
     async def send(self, message: bytes) -> None:
         if (error := await _result_or_error(self._write(message))) is not None:
-            raise await self._diagnose(error)
+            raise await self._explain_error(error)
 
     async def receive(self) -> bytes | None:
         message = await _result_or_error(self._require_call().read())
         if isinstance(message, TransportError):
-            raise await self._diagnose(message)
+            raise await self._explain_error(message)
         if message is grpc.aio.EOF:
             return None
         assert isinstance(message, bytes)
@@ -187,7 +187,7 @@ class _GrpcStream:
     async def _write(self, message: bytes) -> TransportError | None:
         call = self._require_call()
         if not self._has_begun:
-            await _wait_to_begin(call)
+            await _wait_until_call_begins(call)
             self._has_begun = True
         try:
             await call.write(message)
@@ -201,7 +201,7 @@ class _GrpcStream:
         return None
 
 
-async def _wait_to_begin(call: Any) -> None:
+async def _wait_until_call_begins(call: Any) -> None:
     """Wait until a call has begun or ended.
 
     If a call is cancelled before it begins, gRPC blocks a write forever and keeps the channel
@@ -230,20 +230,20 @@ class _GrpcChannel:
         self._may_send_credentials = tls is not None or is_loopback(
             address.rpartition(":")[0].strip("[]")
         )
-        self._pem = PemContents()
+        self._certificates_in_use = PemContents()
         """The certificates with which the channel was created."""
-        self._diagnosis = ""
-        self._diagnosed_s = -math.inf
-        self._diagnosis_lock = asyncio.Lock()
+        self._tls_diagnosis = ""
+        self._tls_diagnosed_at_s = -math.inf
+        self._tls_diagnosis_lock = asyncio.Lock()
         self._channel: grpc.aio.Channel | None = None
         self._unary_methods: dict[str, Any] = {}
         self._streams: WeakSet[_GrpcStream] = WeakSet()
         self._unary_calls_in_flight = 0
         """The number of unary calls in progress."""
-        self._idle = asyncio.Event()
-        self._lost_at_s: float | None = None
+        self._unary_calls_done = asyncio.Event()
+        self._unreachable_since_s: float | None = None
         """The time of the first failed call since the last answer."""
-        self._resumed: asyncio.Event | None = None
+        self._resumed_after_fork: asyncio.Event | None = None
         """An event that exists only while the process forks, and is set when calls may continue."""
         self._closed = False
         self.loop = asyncio.get_running_loop()
@@ -255,7 +255,7 @@ class _GrpcChannel:
         if self._tls is None:
             self._channel = grpc.aio.insecure_channel(self._address, options=self._options)
         else:
-            pem = self._pem = self._tls.pem
+            pem = self._certificates_in_use = self._tls.pem
             credentials = grpc.ssl_channel_credentials(pem.ca, pem.key, pem.cert)
             self._channel = grpc.aio.secure_channel(self._address, credentials, self._options)
         return self._channel
@@ -274,8 +274,8 @@ class _GrpcChannel:
     ) -> bytes:
         metadata = self._metadata(method, authorization)
         await self._drop_channel_if_stale()
-        if self._resumed is not None:
-            await self._resumed.wait()
+        if self._resumed_after_fork is not None:
+            await self._resumed_after_fork.wait()
         if self._closed:
             raise TransportError(_CANCELLED, _CLOSED)
         self._unary_calls_in_flight += 1
@@ -286,11 +286,11 @@ class _GrpcChannel:
         finally:
             self._unary_calls_in_flight -= 1
             if not self._unary_calls_in_flight:
-                self._idle.set()
+                self._unary_calls_done.set()
         if not isinstance(outcome, TransportError) or outcome.details:
-            self._lost_at_s = None
-        elif outcome.code == _UNAVAILABLE and self._lost_at_s is None:
-            self._lost_at_s = self.loop.time()
+            self._unreachable_since_s = None
+        elif outcome.code == _UNAVAILABLE and self._unreachable_since_s is None:
+            self._unreachable_since_s = self.loop.time()
         if isinstance(outcome, TransportError):
             raise await self._with_tls_diagnosis(outcome)
         assert isinstance(outcome, bytes)
@@ -302,12 +302,12 @@ class _GrpcChannel:
             error.message.startswith(_NOT_CONNECTED) and _POSSIBLE_TLS_ERROR.search(error.message)
         ):
             return error
-        async with self._diagnosis_lock:  # Calls that fail together all get the result.
-            if self.loop.time() - self._diagnosed_s >= DIAGNOSIS_CACHE_S:
-                self._diagnosis = await diagnose(self._address, self._tls)
-                self._diagnosed_s = self.loop.time()
-        if self._diagnosis:
-            return TlsError(error.code, self._diagnosis)
+        async with self._tls_diagnosis_lock:  # Calls that fail together all get the result.
+            if self.loop.time() - self._tls_diagnosed_at_s >= DIAGNOSIS_CACHE_S:
+                self._tls_diagnosis = await diagnose(self._address, self._tls)
+                self._tls_diagnosed_at_s = self.loop.time()
+        if self._tls_diagnosis:
+            return TlsError(error.code, self._tls_diagnosis)
         if self._tls is not None and _HUNG_UP_HINT in error.message:
             return TransportError(
                 error.code, error.message.replace(_HUNG_UP_HINT, _HUNG_UP_TLS_HINT)
@@ -321,7 +321,7 @@ class _GrpcChannel:
         new one. Unary calls normally do that, but none is made before a login succeeds.
         """
         if error.code == _UNAVAILABLE and not error.details:
-            self._lost_at_s = self._lost_at_s or self.loop.time()
+            self._unreachable_since_s = self._unreachable_since_s or self.loop.time()
             await self._drop_channel_if_stale()
         return await self._with_tls_diagnosis(error)
 
@@ -334,17 +334,17 @@ class _GrpcChannel:
         """
         if self._tls is not None:
             await self._tls.refresh()
-            if self._tls.pem is not self._pem and not self._unary_calls_in_flight:
-                self._diagnosis = ""
+            if self._tls.pem is not self._certificates_in_use and not self._unary_calls_in_flight:
+                self._tls_diagnosis = ""
                 await self._close_grpc_channel()
         if (
-            self._lost_at_s is None
-            or self.loop.time() - self._lost_at_s < RECREATE_AFTER_S
+            self._unreachable_since_s is None
+            or self.loop.time() - self._unreachable_since_s < RECREATE_AFTER_S
             or self._unary_calls_in_flight
         ):
             return
         if not any(stream.is_running for stream in self._streams):
-            self._lost_at_s = None
+            self._unreachable_since_s = None
             await self._close_grpc_channel()
 
     def _unary_method(self, name: str) -> Any:
@@ -358,7 +358,7 @@ class _GrpcChannel:
         explained = self._on_login_failed if method == LOGIN_METHOD else self._with_tls_diagnosis
         if self._closed:
             raise TransportError(_CANCELLED, _CLOSED)
-        if self._resumed is not None:
+        if self._resumed_after_fork is not None:
             return _GrpcStream(None, explained)
         stream = _GrpcStream(
             self._ensure_open().stream_stream(method)(metadata=metadata), explained
@@ -386,7 +386,7 @@ class _GrpcChannel:
         return self._channel is not None
 
     def hold(self) -> None:
-        self._resumed = asyncio.Event()
+        self._resumed_after_fork = asyncio.Event()
 
     async def suspend(self, within_s: float) -> None:
         """Close the gRPC channel before a fork, after waiting up to `within_s` for running unary calls.
@@ -394,17 +394,17 @@ class _GrpcChannel:
         New calls wait until `resume`.
         """
         self.hold()
-        self._idle.clear()
+        self._unary_calls_done.clear()
         if self._unary_calls_in_flight:
             with suppress(TimeoutError):
                 async with asyncio.timeout(within_s):
-                    await self._idle.wait()
+                    await self._unary_calls_done.wait()
         await self._close_grpc_channel()
 
     def resume(self) -> None:
-        if self._resumed is not None:
-            self._resumed.set()
-            self._resumed = None
+        if self._resumed_after_fork is not None:
+            self._resumed_after_fork.set()
+            self._resumed_after_fork = None
 
 
 class GrpcConnector:
@@ -429,6 +429,6 @@ class GrpcConnector:
 _FORKS: Final = ForkGuard()
 os.register_at_fork(
     before=_FORKS.before,
-    after_in_parent=_FORKS.after_in_parent,
-    after_in_child=_FORKS.after_in_child,
+    after_in_parent=_FORKS.after_fork_in_parent,
+    after_in_child=_FORKS.after_fork_in_child,
 )

@@ -12,7 +12,7 @@ from streamlog.client.connections.connection import NodeConnection
 from streamlog.client.errors import (
     ClientError,
     copy_error,
-    from_wire,
+    error_from_proto,
     no_leader_error,
     with_topic_name,
 )
@@ -88,7 +88,7 @@ class LeaderRouter:
                 return found
             await self._metadata.refresh()
             for topic_id, _ in questions:
-                if denial := self._metadata.access_error(self._metadata.name_of(topic_id)):
+                if denial := self._metadata.access_error(self._metadata.topic_name_of(topic_id)):
                     raise copy_error(denial, indefinite=error.indefinite)
 
     async def _call_leader(
@@ -114,10 +114,10 @@ class LeaderRouter:
         retry: ClientError | None = None
         for answer in answers:
             if answer.HasField("error"):
-                answered = from_wire(answer.error)
+                answered = error_from_proto(answer.error)
                 if not answered.retriable:
-                    raise with_topic_name(answered, self._metadata.name_of(answer.topic_id))
-                self._metadata.note_not_leader(answer.topic_id, answer.partition, answered)
+                    raise with_topic_name(answered, self._metadata.topic_name_of(answer.topic_id))
+                self._metadata.apply_not_leader_hint(answer.topic_id, answer.partition, answered)
                 retry = answered
             else:
                 found[answer.topic_id, answer.partition] = answer

@@ -46,29 +46,29 @@ class _TokenCache:
     """Caches the current bearer token. Concurrent callers share one attempt to get the next token."""
 
     def __init__(self, issue: Callable[[], Awaitable[IssuedToken]], clock: ClientClock) -> None:
-        self._issue = issue
+        self._issue_token = issue
         self._clock = clock
-        self._attempt: _TokenAttempt | None = None
+        self._token_task: _TokenAttempt | None = None
         self._renew_at_ms = -math.inf
         self.channels = 0
         """The number of open channels that use this token."""
 
-    def current_attempt(self) -> _TokenAttempt:
+    def current_token_task(self) -> _TokenAttempt:
         """Return the task that provides the token, starting a new one if the token is due for renewal."""
-        attempt = self._attempt
+        attempt = self._token_task
         if attempt is None or (attempt.done() and self._clock.monotonic_ms() >= self._renew_at_ms):
-            attempt = self._attempt = asyncio.get_running_loop().create_task(self._fetch_token())
+            attempt = self._token_task = asyncio.get_running_loop().create_task(self._fetch_token())
         return attempt
 
     async def _fetch_token(self) -> str | TransportError:
         begun_ms = self._clock.monotonic_ms()
         try:
-            token, for_ms = await self._issue()
+            token, for_ms = await self._issue_token()
         except TransportError as error:
             details = status_details.decode(error.details)
             pause_ms = details.retry_after_ms if details else 0
             self._renew_at_ms = self._clock.monotonic_ms() + pause_ms
-            return _as_not_sent(error)
+            return _as_not_sent_error(error)
         self._renew_at_ms = begun_ms + for_ms
         return f"Bearer {token}"
 
@@ -77,22 +77,22 @@ class _TokenCache:
 
         `attempt` is the task that fetched the refused token.
         """
-        if attempt is self._attempt:
+        if attempt is self._token_task:
             self._renew_at_ms = -math.inf
 
     async def release(self) -> None:
         self.channels -= 1
-        if not self.channels and self._attempt is not None and self._attempt.cancel():
-            await asyncio.wait([self._attempt])
+        if not self.channels and self._token_task is not None and self._token_task.cancel():
+            await asyncio.wait([self._token_task])
 
 
-def _as_not_sent(error: TransportError) -> NotSent:
+def _as_not_sent_error(error: TransportError) -> NotSent:
     """Copy an error as NotSent, without its traceback."""
     kind = type(error) if isinstance(error, NotSent) else NotSent
     return kind(error.code, error.message, error.details)
 
 
-def _authorization(attempt: _TokenAttempt) -> str:
+def _authorization_header(attempt: _TokenAttempt) -> str:
     """Return the `authorization` header from a finished task that fetched a token.
 
     Raises NotSent if the task failed or was cancelled.
@@ -101,7 +101,7 @@ def _authorization(attempt: _TokenAttempt) -> str:
         raise NotSent(CANCELLED, _CANCELLED_TEXT)
     outcome = attempt.result()
     if isinstance(outcome, TransportError):
-        raise _as_not_sent(outcome)
+        raise _as_not_sent_error(outcome)
     return outcome
 
 
@@ -111,22 +111,22 @@ class _AuthenticatedStream:
     def __init__(self, channel: AuthorizingChannel, method: str, bearer: _TokenCache) -> None:
         self._channel = channel
         self._method = method
-        self._bearer = bearer
-        self._attempt = bearer.current_attempt()
+        self._token_cache = bearer
+        self._token_task = bearer.current_token_task()
         self._cancelled: asyncio.Future[str | TransportError] = (
             asyncio.get_running_loop().create_future()
         )
         self._stream: TransportStream | None = None
 
     async def _ensure_open(self) -> TransportStream:
-        if not self._attempt.done():
+        if not self._token_task.done():
             await asyncio.wait(
-                [self._attempt, self._cancelled], return_when=asyncio.FIRST_COMPLETED
+                [self._token_task, self._cancelled], return_when=asyncio.FIRST_COMPLETED
             )
         if self._stream is None:
             if self._cancelled.done():
                 raise NotSent(CANCELLED, _CANCELLED_TEXT)
-            authorization = _authorization(self._attempt)
+            authorization = _authorization_header(self._token_task)
             self._stream = self._channel.stream(self._method, authorization=authorization)
         return self._stream
 
@@ -147,7 +147,7 @@ class _AuthenticatedStream:
     def _translate_error(self, error: TransportError) -> TransportError:
         if error.code != UNAUTHENTICATED:
             return error
-        self._bearer.on_token_refused(self._attempt)
+        self._token_cache.on_token_refused(self._token_task)
         return TransportError(UNAVAILABLE, error.message)
 
     async def done_sending(self) -> None:
@@ -171,9 +171,9 @@ class _AuthenticatedChannel:
         has_sessions: bool,
     ) -> None:
         self._channel = channel
-        self._bearer = bearer
+        self._token_cache = bearer
         self._clock = clock
-        self._has_sessions = has_sessions
+        self._uses_session_tokens = has_sessions
         bearer.channels += 1
 
     async def unary(self, method: str, request: bytes, timeout_ms: float) -> bytes:
@@ -187,36 +187,40 @@ class _AuthenticatedChannel:
             return await self._call(method, request, deadline_ms)
         except TransportError as error:
             details = status_details.decode(error.details)
-            if self._has_sessions or not details or details.reason != Reason.SESSION_EXPIRED.name:
+            if (
+                self._uses_session_tokens
+                or not details
+                or details.reason != Reason.SESSION_EXPIRED.name
+            ):
                 raise
             message = "the token has expired, and the client has no newer one; give it one"
             raise login_error(Reason.AUTHENTICATION_FAILED, message) from None
 
     async def _call(self, method: str, request: bytes, deadline_ms: float) -> bytes:
-        attempt = self._bearer.current_attempt()
+        attempt = self._token_cache.current_token_task()
         now_ms = self._clock.monotonic_ms
         if not attempt.done():
             await asyncio.wait([attempt], timeout=max(0, deadline_ms - now_ms()) / 1_000)
         if not attempt.done():
-            if self._has_sessions:
+            if self._uses_session_tokens:
                 raise NotSent(DEADLINE_EXCEEDED, "the login was not answered in time")
             message = "the token function, or the token_file, has not given a token in time"
             raise login_error(Reason.AUTHENTICATION_UNAVAILABLE, message)
-        authorization = _authorization(attempt)
+        authorization = _authorization_header(attempt)
         try:
             return await self._channel.unary(
                 method, request, max(1, deadline_ms - now_ms()), authorization=authorization
             )
         except TransportError as error:
             if error.code == UNAUTHENTICATED:
-                self._bearer.on_token_refused(attempt)
+                self._token_cache.on_token_refused(attempt)
             raise
 
     def stream(self, method: str) -> TransportStream:
-        return _AuthenticatedStream(self._channel, method, self._bearer)
+        return _AuthenticatedStream(self._channel, method, self._token_cache)
 
     async def close(self) -> None:
-        await self._bearer.release()
+        await self._token_cache.release()
         await self._channel.close()
 
 
@@ -229,20 +233,24 @@ class LoginConnector:
     def __init__(self, environment: Environment, security: Security) -> None:
         self._connector = environment.connector
         self._clock = environment.session_clock
-        self._source: ScramTokenSource | _TokenCache
+        self._token_source: ScramTokenSource | _TokenCache
         if security.user:
-            self._source = ScramTokenSource(security, environment)
+            self._token_source = ScramTokenSource(security, environment)
         elif callable(security.token):
-            self._source = _TokenCache(
+            self._token_source = _TokenCache(
                 FunctionTokenSource(security.token, environment).issue, self._clock
             )
         else:
-            self._source = _TokenCache(StoredTokenSource(security, environment).issue, self._clock)
+            self._token_source = _TokenCache(
+                StoredTokenSource(security, environment).issue, self._clock
+            )
 
     def connect(self, address: str) -> TransportChannel:
         """Return a channel to "host:port" without connecting yet."""
         channel = cast("AuthorizingChannel", self._connector.connect(address))
-        if isinstance(self._source, _TokenCache):
-            return _AuthenticatedChannel(channel, self._source, self._clock, has_sessions=False)
-        session = _TokenCache(partial(self._source.issue, channel, address), self._clock)
+        if isinstance(self._token_source, _TokenCache):
+            return _AuthenticatedChannel(
+                channel, self._token_source, self._clock, has_sessions=False
+            )
+        session = _TokenCache(partial(self._token_source.issue, channel, address), self._clock)
         return _AuthenticatedChannel(channel, session, self._clock, has_sessions=True)

@@ -27,7 +27,7 @@ PING_PAUSE_TICKS: Final = 6
 ResultT = TypeVar("ResultT")
 
 
-class NodeWatch:
+class FrozenNodeDetector:
     """Detects that a node is frozen or cut off, and fails the calls and streams that wait for it.
 
     `ping` returns whether the node responds. `is_reported_down` returns whether another node has lost
@@ -45,7 +45,7 @@ class NodeWatch:
         self._is_reported_down = is_reported_down
         self.has_responded = False
         """Whether the node has responded since the last tick. The reader of a response sets it."""
-        self._waits: dict[asyncio.Timeout, Callable[[], bool]] = {}
+        self._waiting_calls: dict[asyncio.Timeout, Callable[[], bool]] = {}
         self._silent_ticks = self._ping_pause_ticks = 0
         self._timer: asyncio.TimerHandle | None = None
         self._check_task: asyncio.Task[None] | None = None
@@ -61,7 +61,7 @@ class NodeWatch:
         limit = asyncio.timeout(None)
         try:
             async with limit:
-                self._waits[limit] = is_waiting
+                self._waiting_calls[limit] = is_waiting
                 if self._timer is None:
                     self._timer = asyncio.get_running_loop().call_later(TICK_S, self._tick)
                 return await work
@@ -73,8 +73,8 @@ class NodeWatch:
                 message, code=UNAVAILABLE, retriable=True, indefinite=True
             ) from None
         finally:
-            self._waits.pop(limit, None)
-            if not self._waits and self._check_task is not None:
+            self._waiting_calls.pop(limit, None)
+            if not self._waiting_calls and self._check_task is not None:
                 self._check_task.cancel()
 
     async def close(self) -> None:
@@ -88,9 +88,9 @@ class NodeWatch:
 
     def _tick(self) -> None:
         loop = asyncio.get_running_loop()
-        self._timer = loop.call_later(TICK_S, self._tick) if self._waits else None
+        self._timer = loop.call_later(TICK_S, self._tick) if self._waiting_calls else None
         is_silent = not self.has_responded and any(
-            is_waiting() for is_waiting in self._waits.values()
+            is_waiting() for is_waiting in self._waiting_calls.values()
         )
         self.has_responded = False
         self._silent_ticks = self._silent_ticks + 1 if is_silent else 0
@@ -100,15 +100,15 @@ class NodeWatch:
             and not self._ping_pause_ticks
             and self._check_task is None
         ):
-            self._check_task = loop.create_task(self._end_waits_if_down())
+            self._check_task = loop.create_task(self._fail_calls_if_node_down())
             self._check_task.add_done_callback(self._on_check_done)
 
-    async def _end_waits_if_down(self) -> None:
+    async def _fail_calls_if_node_down(self) -> None:
         if await self._ping():
             self._ping_pause_ticks = PING_PAUSE_TICKS
         elif await self._is_reported_down() and self._silent_ticks and not self.has_responded:
             now_s = asyncio.get_running_loop().time()
-            for limit in self._waits:
+            for limit in self._waiting_calls:
                 if not limit.expired():
                     limit.reschedule(now_s)
 

@@ -55,7 +55,7 @@ OffsetTarget = str | int
 """The target of an offset lookup: Unix milliseconds, "earliest" or "latest"."""
 
 
-def _offset_spec(position: OffsetTarget) -> tuple[OffsetSpec, int]:
+def _to_offset_spec(position: OffsetTarget) -> tuple[OffsetSpec, int]:
     if position == "earliest":
         return OFFSET_SPEC_EARLIEST, 0
     if position == "latest":
@@ -78,13 +78,13 @@ class OffsetLookup:
 
         The results are in the order of `partitions`. Raises ClientError.
         """
-        return list(map(_offset_at_time, await self.list_offsets(partitions, position)))
+        return list(map(_to_offset_at_time, await self.list_offsets(partitions, position)))
 
     async def list_offsets(
         self, partitions: Sequence[PartitionId], position: OffsetTarget
     ) -> list[OffsetAnswer]:
         """Return the leaders' complete ListOffsets answers, in the order of `partitions`."""
-        spec, timestamp_ms = _offset_spec(position)
+        spec, timestamp_ms = _to_offset_spec(position)
         queries = {
             (topic_id, partition): OffsetQuery(
                 topic_id=topic_id, partition=partition, spec=spec, timestamp_ms=timestamp_ms
@@ -108,7 +108,7 @@ class OffsetLookup:
             for (topic_id, partition), offset in offsets.items()
         }
         found = await self._calls.each(queries, _list_offsets_at_leader, timeout_ms)
-        return {partition: _record_at(answer) for partition, answer in found.items()}
+        return {partition: _to_record_at_offset(answer) for partition, answer in found.items()}
 
 
 async def _list_offsets_at_leader(
@@ -120,12 +120,12 @@ async def _list_offsets_at_leader(
     return response.answers
 
 
-def _offset_at_time(answer: OffsetAnswer) -> OffsetAtTime:
+def _to_offset_at_time(answer: OffsetAnswer) -> OffsetAtTime:
     stamp_ms = answer.timestamp_ms if answer.HasField("timestamp_ms") else None
     return OffsetAtTime(answer.offset, stamp_ms)
 
 
-def _record_at(answer: OffsetAnswer) -> RecordAtOffset:
+def _to_record_at_offset(answer: OffsetAnswer) -> RecordAtOffset:
     stamp_ms = answer.timestamp_ms if answer.HasField("timestamp_ms") else None
     return RecordAtOffset(
         answer.offset,

@@ -114,7 +114,7 @@ class ForkGuard:
             wait_for_grpc_shutdown()
         self._was_grpc_running = _is_grpc_running()
 
-    def after_in_parent(self) -> None:
+    def after_fork_in_parent(self) -> None:
         """Let the suspended channels reconnect."""
         with self._lock:
             self._is_forking = False
@@ -124,7 +124,7 @@ class ForkGuard:
             with suppress(RuntimeError):  # its loop was closed meanwhile
                 channel.loop.call_soon_threadsafe(channel.resume)
 
-    def after_in_child(self) -> None:
+    def after_fork_in_child(self) -> None:
         """Forget the parent's channels."""
         self._is_grpc_broken = self._is_grpc_broken or self._was_grpc_running
         self._reset()

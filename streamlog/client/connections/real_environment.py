@@ -50,7 +50,7 @@ def real_environment(client_id: str = "", tls: TlsFiles | None = None) -> Enviro
     )
 
 
-def environment_of(
+def build_environment(
     client_id: str, security: Security | None, environment: Environment | None
 ) -> Environment:
     """Build the environment for a client's arguments. Raises TypeError or ValueError."""

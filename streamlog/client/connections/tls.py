@@ -53,7 +53,7 @@ class PemContents:
     @property
     def key_problem(self) -> str:
         """Why gRPC cannot prove the client's identity with this certificate, or "" if it can."""
-        return key_types.endpoint_key_problem(self.leaf) if self.leaf else ""
+        return key_types.why_tls_key_is_unsupported(self.leaf) if self.leaf else ""
 
 
 class TlsFiles:
@@ -139,7 +139,7 @@ async def diagnose(address: str, tls: TlsFiles | None) -> str:
             certificate, is_greeted = await _probe_server(
                 address, tls.context if tls else _new_ssl_context()
             )
-        if certificate and (problem := key_types.endpoint_key_problem(certificate)):
+        if certificate and (problem := key_types.why_tls_key_is_unsupported(certificate)):
             return f"its certificate {problem}; give the server another certificate"
         if tls and tls.pem.key_problem:
             return f"the certificate in cert_file {tls.pem.key_problem}; give another cert_file"

@@ -15,9 +15,9 @@ import zstandard
 
 from streamlog.client import compiled
 from streamlog.client.consume.decoding import (
+    base_offset_and_timestamp,
     corrupt_batch_error,
     decompress_records,
-    delta_base_of,
     parse_records,
 )
 from streamlog.client.records import ConsumerRecord
@@ -63,7 +63,7 @@ def decode_columns(
         return _to_columns([])
     serialized = decompress_records(batch, topic, decompressor)
     if compiled.codec is not None:
-        fields = compiled.codec.decode_columns(serialized, delta_base_of(batch))
+        fields = compiled.codec.decode_columns(serialized, base_offset_and_timestamp(batch))
         if fields is not None:
             return Columns._make(
                 BinaryColumn._make(each) if isinstance(each, tuple) else each for each in fields
@@ -83,7 +83,7 @@ def _to_columns(records: Sequence[ConsumerRecord]) -> Columns:
         array("q", [record.timestamp_ms for record in records]).tobytes(),
         _binary_column([record.key for record in records]),
         _binary_column([record.value for record in records]),
-        _offsets([len(record.headers) for record in records]),
+        _cumulative_offsets([len(record.headers) for record in records]),
         _binary_column([name.encode() for name, _ in headers]),
         _binary_column([value for _, value in headers]),
     )
@@ -95,8 +95,8 @@ def _binary_column(items: Sequence[bytes | None]) -> BinaryColumn:
         bits = "".join(["0" if item is None else "1" for item in reversed(items)])
         validity = int(bits, 2).to_bytes((len(items) + 7) // 8, "little")
     parts = [item or b"" for item in items]
-    return BinaryColumn(len(items), validity, _offsets(map(len, parts)), b"".join(parts))
+    return BinaryColumn(len(items), validity, _cumulative_offsets(map(len, parts)), b"".join(parts))
 
 
-def _offsets(lengths: Iterable[int]) -> bytes:
+def _cumulative_offsets(lengths: Iterable[int]) -> bytes:
     return array("i", accumulate(lengths, initial=0)).tobytes()

@@ -35,7 +35,7 @@ from streamlog.client.connections.leader_calls import LeaderRouter
 from streamlog.client.connections.offset_lookup import OffsetLookup
 from streamlog.client.consume.fetch_stream import FetchPolicy
 from streamlog.client.consume.fetcher import Fetcher
-from streamlog.client.consume.held_watch import OpenTransactionWatch
+from streamlog.client.consume.held_watch import BlockedReadLogger
 from streamlog.client.consume.placement import StartOffsetResolver
 from streamlog.client.consume.record_source import Deserializer, RecordSource
 from streamlog.client.consume.starting import PositionPolicies, PositionReset, ResetPolicy
@@ -237,7 +237,7 @@ class Consumer(ConsumerGroupMethods):
         self._tracing = tracing_of(environment)
         self._group_name = group or ""
         self._loop_guard = LoopGuard("consumer")
-        lookup = self._lookup = OffsetLookup(LeaderRouter(self._metadata))
+        lookup = self._offset_lookup = OffsetLookup(LeaderRouter(self._metadata))
         self._start_resolver = StartOffsetResolver(
             self._metadata, lookup, environment.clock, policies, on_reset
         )
@@ -261,8 +261,8 @@ class Consumer(ConsumerGroupMethods):
                 self._source,
             )
         self._closed = self._closing = False
-        self._transaction_watch = OpenTransactionWatch(self._start_resolver, environment.clock)
-        self._returns_at_gaps = False
+        self._transaction_watch = BlockedReadLogger(self._start_resolver, environment.clock)
+        self._poll_ends_at_offset_gaps = False
         """Whether a poll also ends at offsets without records. `prepare_bounded_read` sets this."""
 
     async def __aenter__(self) -> Self:
@@ -342,7 +342,7 @@ class Consumer(ConsumerGroupMethods):
                     return record
             else:
                 self._source.end_iteration()
-        return await self._wait_and_take(timeout_ms, self._source.one)
+        return await self._wait_for_records(timeout_ms, self._source.one)
 
     async def getmany(
         self, *, max_records: int = 10_000, timeout_ms: Milliseconds = 0
@@ -407,7 +407,7 @@ class Consumer(ConsumerGroupMethods):
         Raises:
             ClientError: Reading failed for one of the reasons listed at `getone`.
         """
-        return await self._wait_and_take(timeout_ms, self._source.iterate)
+        return await self._wait_for_records(timeout_ms, self._source.iterate)
 
     async def batches(self) -> AsyncIterator[ConsumerBatch]:
         """Yield records in batches as they arrive, forever.
@@ -490,9 +490,9 @@ class Consumer(ConsumerGroupMethods):
         self, timeout_ms: Milliseconds | None, limit: int | None
     ) -> ConsumerBatch | None:
         """Return the next batch, or None if none arrived within the timeout."""
-        return await self._wait_and_take(timeout_ms, partial(self._source.take_batch, limit))
+        return await self._wait_for_records(timeout_ms, partial(self._source.take_batch, limit))
 
-    async def _wait_and_take(
+    async def _wait_for_records(
         self, timeout_ms: Milliseconds | None, take: Callable[[], TakenT | None]
     ) -> TakenT | None:
         """Call `take` now and whenever data arrives, until it returns records. Return None on timeout."""
@@ -510,8 +510,8 @@ class Consumer(ConsumerGroupMethods):
                 self._group.progress.add_waiting_readers(1)
             async with asyncio.timeout(None if timeout_ms is None else timeout_ms / 1_000):
                 while taken is None:
-                    if self._returns_at_gaps and self._fetcher.passed_gap:
-                        self._fetcher.passed_gap = False
+                    if self._poll_ends_at_offset_gaps and self._fetcher.has_skipped_offsets:
+                        self._fetcher.has_skipped_offsets = False
                         break
                     await self._fetcher.wait_for_arrival()
                     await self._prepare_to_read()
@@ -541,12 +541,12 @@ class Consumer(ConsumerGroupMethods):
         await self._start_resolver.resolve_permitted_starts()
 
 
-def prepare_bounded_read(consumer: Consumer) -> OpenTransactionWatch:
+def prepare_bounded_read(consumer: Consumer) -> BlockedReadLogger:
     """Set a consumer up for reading only up to fixed end offsets. Applications do not call this.
 
     From now on, a poll also returns when it has skipped offsets that have no records, because an end
     offset may be among them. After each poll, the caller must report its unfinished partitions to the
     returned object, which logs those that an open transaction blocks.
     """
-    consumer._returns_at_gaps = True  # noqa: SLF001 - a method would be part of the public API
+    consumer._poll_ends_at_offset_gaps = True  # noqa: SLF001 - a method would be part of the public API
     return consumer._transaction_watch  # noqa: SLF001

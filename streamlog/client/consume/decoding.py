@@ -41,12 +41,12 @@ def checked_payload(batch: RecordBatch, topic: str) -> bytes:
     """
     flags = batch.format_and_flags
     if flags & VERSION_MASK > FORMAT_VERSION or flags & ENCRYPTED:
-        message = f"{_location_text(batch, topic)}: format {flags:#x} is newer than this client; update it"
+        message = f"{_describe_batch_location(batch, topic)}: format {flags:#x} is newer than this client; update it"
         raise DataCorrupt(message, reason=Reason.UNSUPPORTED_VERSION.name, code=UNIMPLEMENTED)
     payload = batch.payload
     if payload_crc32c(batch, payload) != batch.payload_crc32c:
         raise DataCorrupt(
-            f"{_location_text(batch, topic)}: the payload fails its checksum",
+            f"{_describe_batch_location(batch, topic)}: the payload fails its checksum",
             reason=Reason.CORRUPT_BATCH.name,
             code=DATA_LOSS,
             retriable=True,
@@ -60,17 +60,19 @@ def decompress_records(
     """Return the uncompressed, serialized RecordSet of a data batch. Raises DataCorrupt."""
     payload = checked_payload(batch, topic)
     try:
-        return decompress_payload(payload, codec_of(batch), batch.uncompressed_bytes, decompressor)
+        return decompress_payload(
+            payload, compression_codec_of(batch), batch.uncompressed_bytes, decompressor
+        )
     except MalformedPayload as error:
         raise corrupt_batch_error(batch, topic, error) from None
 
 
-def codec_of(batch: RecordBatch) -> int:
+def compression_codec_of(batch: RecordBatch) -> int:
     """Return the batch's compression, CODEC_NONE or CODEC_ZSTD."""
     return (batch.format_and_flags & CODEC_MASK) >> CODEC_SHIFT
 
 
-def delta_base_of(batch: RecordBatch) -> compiled.DeltaBase:
+def base_offset_and_timestamp(batch: RecordBatch) -> compiled.DeltaBase:
     """Return the base offset and timestamp to which a batch's records add their deltas.
 
     The third value says whether all records have that same timestamp. The C codec takes this tuple.
@@ -82,11 +84,11 @@ def delta_base_of(batch: RecordBatch) -> compiled.DeltaBase:
 
 def corrupt_batch_error(batch: RecordBatch, topic: str, error: MalformedPayload) -> DataCorrupt:
     """Return the error for a payload that its producer built incorrectly."""
-    message = f"{_location_text(batch, topic)}: {error}"
+    message = f"{_describe_batch_location(batch, topic)}: {error}"
     return DataCorrupt(message, reason=Reason.CORRUPT_BATCH.name, code=DATA_LOSS)
 
 
-def _location_text(batch: RecordBatch, topic: str) -> str:
+def _describe_batch_location(batch: RecordBatch, topic: str) -> str:
     return f"{topic}/{batch.partition} at offset {batch.base_offset}"
 
 
@@ -106,7 +108,7 @@ def decode_records(
     records = None
     if compiled.codec is not None:
         records = compiled.codec.decode_records(
-            serialized, delta_base_of(batch), ConsumerRecord, topic, batch.partition
+            serialized, base_offset_and_timestamp(batch), ConsumerRecord, topic, batch.partition
         )
     if records is None:
         records = parse_records(batch, topic, serialized)
@@ -120,7 +122,9 @@ def parse_records(batch: RecordBatch, topic: str, serialized: bytes) -> list[Con
     try:
         decoded = RecordSet.FromString(serialized).records
     except DecodeError as error:
-        message = f"{_location_text(batch, topic)}: the payload is not a RecordSet: {error}"
+        message = (
+            f"{_describe_batch_location(batch, topic)}: the payload is not a RecordSet: {error}"
+        )
         raise DataCorrupt(message, reason=Reason.CORRUPT_BATCH.name, code=DATA_LOSS) from None
     partition = batch.partition
     base = batch.base_offset
@@ -138,7 +142,7 @@ def parse_records(batch: RecordBatch, topic: str, serialized: bytes) -> list[Con
                     stamp_ms,
                     record.key or (b"" if record.HasField("key") else None),
                     record.value or (b"" if record.HasField("value") else None),
-                    _headers(record) if record.headers else _NO_HEADERS,
+                    _headers_from_proto(record) if record.headers else _NO_HEADERS,
                 ),
             )
             for record in decoded
@@ -172,7 +176,7 @@ def parse_records(batch: RecordBatch, topic: str, serialized: bytes) -> list[Con
                     first_ms + record.timestamp_delta_ms,
                     record.key or (b"" if record.HasField("key") else None),
                     record.value or (b"" if record.HasField("value") else None),
-                    _headers(record) if record.headers else _NO_HEADERS,
+                    _headers_from_proto(record) if record.headers else _NO_HEADERS,
                 ),
             )
             for record in decoded
@@ -193,7 +197,7 @@ def _has_no_headers(serialized: bytes, records: Sequence[Record]) -> bool:
     return serialized.count(b"\x1a") == (1 if is_a_delta else 0)
 
 
-def _headers(record: Record) -> Headers:
+def _headers_from_proto(record: Record) -> Headers:
     return tuple(
         (header.name, header.value if header.HasField("value") else None)
         for header in record.headers

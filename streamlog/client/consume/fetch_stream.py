@@ -21,7 +21,7 @@ from streamlog.client.connections.connection import (
     NodeConnection,
     receive_until_closed,
 )
-from streamlog.client.errors import ClientError, from_transport
+from streamlog.client.errors import ClientError, error_from_transport
 from streamlog.client.tasks import Tasks
 from streamlog.client.transport import TransportError, TransportStream
 from streamlog.v1.log_service_pb2 import (
@@ -54,7 +54,7 @@ class FetchRefusal(NamedTuple):
 
 
 @dataclass(slots=True, eq=False)
-class PartitionFetch:
+class PartitionFetchState:
     """A consumer's fetch state for one partition: its position, its stream, and any errors.
 
     Invariant: no two requests on a stream have the same `session_epoch`. So a response to an older
@@ -88,16 +88,16 @@ class PartitionFetch:
     """
 
 
-class FetchOwner(Protocol):
+class FetchStreamListener(Protocol):
     """The callbacks through which a `FetchStream` reports responses and failures to the `Fetcher`."""
 
     def on_response(
-        self, call: FetchCall, state: PartitionFetch, response: FetchResponse, size_bytes: int
+        self, call: FetchCall, state: PartitionFetchState, response: FetchResponse, size_bytes: int
     ) -> None:
         """Handle batches, a redirect or an error for a partition on this stream."""
         ...
 
-    def on_stream_lost(self, states: Sequence[PartitionFetch], error: ClientError) -> None:
+    def on_stream_lost(self, states: Sequence[PartitionFetchState], error: ClientError) -> None:
         """Handle partitions that have lost their stream."""
         ...
 
@@ -112,65 +112,70 @@ class FetchCall:
     def __init__(self, call: TransportStream, wake: asyncio.Event, credit_bytes: int) -> None:
         self.call = call
         self.is_lost = False
-        self._wake = wake
-        self._credit_bytes = credit_bytes
-        self._owed_bytes = credit_bytes
+        self._sender_wakeup = wake
+        self._credit_window_bytes = credit_bytes
+        self._credit_to_grant_bytes = credit_bytes
 
     def return_credit(self, size_bytes: int) -> None:
         """Note that a response has left the client's buffer, so the node may send as many bytes again."""
-        self._owed_bytes += size_bytes
-        if self._owed_bytes * CREDIT_RETURN_DIVISOR >= self._credit_bytes and not self.is_lost:
-            self._wake.set()
+        self._credit_to_grant_bytes += size_bytes
+        if (
+            self._credit_to_grant_bytes * CREDIT_RETURN_DIVISOR >= self._credit_window_bytes
+            and not self.is_lost
+        ):
+            self._sender_wakeup.set()
 
-    def take_credit(self) -> int:
+    def take_credit_to_grant(self) -> int:
         """Return the bytes of flow-control credit to send to the node now, and reset that count.
 
         Return 0 while the amount is too small to be worth a message.
         """
-        if self._owed_bytes * CREDIT_RETURN_DIVISOR < self._credit_bytes:
+        if self._credit_to_grant_bytes * CREDIT_RETURN_DIVISOR < self._credit_window_bytes:
             return 0
-        owed = self._owed_bytes
-        self._owed_bytes = 0
+        owed = self._credit_to_grant_bytes
+        self._credit_to_grant_bytes = 0
         return owed
 
 
 class FetchStream:
     """Fetches partitions from one node over a gRPC Fetch call, which it opens or reopens on demand."""
 
-    def __init__(self, connection: NodeConnection, owner: FetchOwner, policy: FetchPolicy) -> None:
+    def __init__(
+        self, connection: NodeConnection, owner: FetchStreamListener, policy: FetchPolicy
+    ) -> None:
         self.address = connection.address
         self._connection = connection
-        self._owner = owner
+        self._listener = owner
         self._policy = policy
-        self._states: dict[tuple[int, int], PartitionFetch] = {}
-        self._added: dict[tuple[int, int], None] = {}
-        self._removed: dict[tuple[int, int], None] = {}
-        self._session_epochs = 0
-        self._wake = asyncio.Event()
+        self._states: dict[tuple[int, int], PartitionFetchState] = {}
+        self._unsent_additions: dict[tuple[int, int], None] = {}
+        self._unsent_removals: dict[tuple[int, int], None] = {}
+        self._last_session_epoch = 0
+        self._sender_wakeup = asyncio.Event()
         self._call: FetchCall | None = None
         self._tasks = Tasks(owner.on_defect)
         self._tasks.start(self._send_loop())
 
-    def add(self, state: PartitionFetch) -> None:
+    def add(self, state: PartitionFetchState) -> None:
         """Ask the node for a partition from its `fetch_offset`, replacing any earlier request for it."""
         key = (state.topic_id, state.partition)
-        self._session_epochs += 1
-        state.session_epoch = self._session_epochs
+        self._last_session_epoch += 1
+        state.session_epoch = self._last_session_epoch
         state.stream = self
         self._states[key] = state
-        self._added[key] = None
-        self._removed.pop(key, None)
-        self._wake.set()
+        self._unsent_additions[key] = None
+        self._unsent_removals.pop(key, None)
+        self._sender_wakeup.set()
 
-    def remove(self, state: PartitionFetch) -> None:
+    def remove(self, state: PartitionFetchState) -> None:
         """Stop fetching a partition."""
         key = (state.topic_id, state.partition)
         if self._states.get(key) is state:
             del self._states[key]
             state.stream = None
-            self._added.pop(key, None)
-            self._removed[key] = None
-            self._wake.set()
+            self._unsent_additions.pop(key, None)
+            self._unsent_removals[key] = None
+            self._sender_wakeup.set()
 
     async def close(self) -> None:
         """Cancel the call and the tasks."""
@@ -181,8 +186,8 @@ class FetchStream:
 
     async def _send_loop(self) -> None:
         while True:
-            await self._wake.wait()
-            self._wake.clear()
+            await self._sender_wakeup.wait()
+            self._sender_wakeup.clear()
             if self._call is None and not self._states:
                 continue
             call = await self._ensure_call()
@@ -194,7 +199,7 @@ class FetchStream:
             try:
                 await call.call.send(request.SerializeToString())
             except TransportError as error:
-                self._on_call_lost(call, from_transport(error, self.address))
+                self._on_call_lost(call, error_from_transport(error, self.address))
 
     async def _ensure_call(self) -> FetchCall | None:
         if self._call is not None:
@@ -204,18 +209,18 @@ class FetchStream:
         except ClientError as error:
             self._drop_all_partitions(error)
             return None
-        call = self._call = FetchCall(stream, self._wake, self._policy.credit_bytes)
-        self._removed.clear()
-        self._added = dict.fromkeys(self._states)
+        call = self._call = FetchCall(stream, self._sender_wakeup, self._policy.credit_bytes)
+        self._unsent_removals.clear()
+        self._unsent_additions = dict.fromkeys(self._states)
         self._tasks.start(self._receive_loop(call))
         return call
 
     def _build_request(self, call: FetchCall) -> FetchRequest | None:
-        added = self._added
-        self._added = {}
-        removed = self._removed
-        self._removed = {}
-        credit_bytes = call.take_credit()
+        added = self._unsent_additions
+        self._unsent_additions = {}
+        removed = self._unsent_removals
+        self._unsent_removals = {}
+        credit_bytes = call.take_credit_to_grant()
         if not (added or removed or credit_bytes):
             return None
         request = FetchRequest(credit_bytes=credit_bytes)
@@ -258,9 +263,9 @@ class FetchStream:
             return
         if response.HasField("error"):
             del self._states[key]  # the node dropped it
-            self._added.pop(key, None)
+            self._unsent_additions.pop(key, None)
             state.stream = None
-        self._owner.on_response(call, state, response, size_bytes)
+        self._listener.on_response(call, state, response, size_bytes)
 
     def _on_call_lost(self, call: FetchCall, error: ClientError) -> None:
         if call.is_lost:
@@ -274,9 +279,9 @@ class FetchStream:
     def _drop_all_partitions(self, error: ClientError) -> None:
         states = list(self._states.values())
         self._states = {}
-        self._added.clear()
-        self._removed.clear()
+        self._unsent_additions.clear()
+        self._unsent_removals.clear()
         for state in states:
             state.stream = None
         if states:
-            self._owner.on_stream_lost(states, error)
+            self._listener.on_stream_lost(states, error)

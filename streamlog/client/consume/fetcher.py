@@ -7,8 +7,8 @@ to a follower in the consumer's rack. After any error at the follower, the leade
 
 Invariants:
 - The batches of a partition are provided once each, in offset order, starting at its position.
-- A move drops everything that was fetched before it (`PartitionFetch.generation`).
-- `PartitionFetch.position` is the offset after the last batch that was taken.
+- A move drops everything that was fetched before it (`PartitionFetchState.generation`).
+- `PartitionFetchState.position` is the offset after the last batch that was taken.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from streamlog.client.consume.fetch_stream import (
     FetchPolicy,
     FetchRefusal,
     FetchStream,
-    PartitionFetch,
+    PartitionFetchState,
 )
 from streamlog.client.errors import (
     ClientError,
@@ -36,7 +36,7 @@ from streamlog.client.errors import (
     TopicUnknown,
     client_defect_error,
     copy_error,
-    from_wire,
+    error_from_proto,
     is_access_error,
     with_topic_name,
 )
@@ -52,7 +52,7 @@ WARN_AFTER_MS: Final = 3_000
 DENIED_PAUSE_MS: Final = 2_000
 """The pause before a denied request is repeated."""
 
-OnOutOfRange = Callable[[PartitionFetch, OffsetOutOfRange], None]
+OnOutOfRange = Callable[[PartitionFetchState, OffsetOutOfRange], None]
 """Handles a position that is outside the log, by calling `seek`, `remove` or `fail_partition`."""
 
 
@@ -60,7 +60,7 @@ OnOutOfRange = Callable[[PartitionFetch, OffsetOutOfRange], None]
 class _QueuedResponse:
     """A fetch response whose batches the consumer has not all read yet."""
 
-    state: PartitionFetch
+    state: PartitionFetchState
     generation: int
     call: FetchCall
     response: FetchResponse
@@ -71,7 +71,7 @@ class _QueuedResponse:
 class Fetcher:
     """Fetches a consumer's partitions from their leaders, and queues the responses until they are read.
 
-    It keeps one `FetchStream` per node, and implements `FetchOwner` for them.
+    It keeps one `FetchStream` per node, and implements `FetchStreamListener` for them.
     """
 
     def __init__(
@@ -83,28 +83,28 @@ class Fetcher:
         self._metadata = metadata
         self._policy = policy
         self._on_out_of_range = on_out_of_range
-        self._states: dict[TopicPartition, PartitionFetch] = {}
+        self._states: dict[TopicPartition, PartitionFetchState] = {}
         self._streams: dict[str, FetchStream] = {}
         self._responses: deque[_QueuedResponse] = deque()
         self._errors: deque[ClientError] = deque()
         self._arrived = asyncio.Event()
         self._tasks = Tasks(self.on_defect)
-        self._deleted_partitions: dict[PartitionFetch, TopicUnknown] = {}
+        self._deleted_partitions: dict[PartitionFetchState, TopicUnknown] = {}
         """The partitions whose topic was deleted, with the error that reported it."""
-        self._denials: dict[str, tuple[float, ClientError]] = {}
+        self._access_errors_by_topic: dict[str, tuple[float, ClientError]] = {}
         """The last denial that was raised to the application for each topic, with its time."""
         self._fatal_error: ClientError | None = None
-        self.follows_group = False
+        self.is_assigned_by_group = False
         """Whether a consumer group assigns the partitions. A partition that its leader does not
         know is then either new or about to be revoked, so the fetch is retried.
         """
-        self.passed_gap = False
+        self.has_skipped_offsets = False
         """Whether a position has advanced without returning a record. The consumer clears this flag."""
         self._closed = False
 
     def start(self) -> None:
         """Start the background task that refreshes the cluster's metadata."""
-        self._metadata.on_change(self._on_metadata)
+        self._metadata.add_refresh_listener(self._on_metadata_refreshed)
         self._tasks.start(self._metadata.keep_fresh())
 
     async def close(self) -> None:
@@ -131,16 +131,16 @@ class Fetcher:
         """Whether no partition is fetched or paused."""
         return not self._states
 
-    def state_of(self, pair: TopicPartition) -> PartitionFetch | None:
+    def state_of(self, pair: TopicPartition) -> PartitionFetchState | None:
         """Return the fetch state of a partition, or None if it has none."""
         return self._states.get(pair)
 
     def add(
         self, pair: TopicPartition, topic_id: int, offset: int, *, paused: bool = False
-    ) -> PartitionFetch:
+    ) -> PartitionFetchState:
         """Start fetching a partition at an offset. With `paused`, wait for `resume` first."""
         backoff = Backoff(REROUTE_MS_FIRST, REROUTE_MS_MAX, self._metadata.environment.random)
-        state = PartitionFetch(pair.topic, topic_id, pair.partition, backoff)
+        state = PartitionFetchState(pair.topic, topic_id, pair.partition, backoff)
         state.paused = paused
         self._states[pair] = state
         self.seek(state, offset)
@@ -150,15 +150,15 @@ class Fetcher:
         """Stop fetching a partition, and forget its responses and its position."""
         self.detach(self._states.pop(pair))
 
-    def seek(self, state: PartitionFetch, offset: int) -> None:
+    def seek(self, state: PartitionFetchState, offset: int) -> None:
         """Continue a partition from another offset."""
         self._deleted_partitions.pop(state, None)
         state.generation += 1
         state.position = state.fetch_offset = offset
         if not state.paused:
-            self._route(state)
+            self._fetch_from_leader(state)
 
-    def detach(self, state: PartitionFetch) -> None:
+    def detach(self, state: PartitionFetchState) -> None:
         """Stop fetching a partition and drop its queued responses, but keep its position."""
         self._deleted_partitions.pop(state, None)
         state.generation += 1
@@ -166,22 +166,22 @@ class Fetcher:
         if state.stream is not None:
             state.stream.remove(state)
 
-    def pause(self, state: PartitionFetch) -> None:
+    def pause(self, state: PartitionFetchState) -> None:
         """Stop fetching a partition until `resume`, and keep its position."""
         state.paused = True
         self.detach(state)
         assert state.position is not None
         state.fetch_offset = state.position
 
-    def resume(self, state: PartitionFetch) -> None:
+    def resume(self, state: PartitionFetchState) -> None:
         """Continue fetching a paused partition."""
         if state.paused:
             state.paused = False
-            self._route(state)
+            self._fetch_from_leader(state)
 
     # Taking batches.
 
-    def peek_batch(self) -> tuple[PartitionFetch, RecordBatch] | None:
+    def peek_batch(self) -> tuple[PartitionFetchState, RecordBatch] | None:
         """Return the next batch, or None. The same batch is returned until `advance_past_batch` is called.
 
         A partition's error is raised once. A deleted topic or a bug in the client is raised on
@@ -196,7 +196,7 @@ class Fetcher:
             elif fetched.next_batch == len(response.batches):
                 if response.next_offset > (state.position or 0):
                     state.position = response.next_offset
-                    self.passed_gap = True
+                    self.has_skipped_offsets = True
                 self._drop_first_response()
             else:
                 return state, response.batches[fetched.next_batch]
@@ -216,7 +216,7 @@ class Fetcher:
         state = fetched.state
         state.position = max(state.position or 0, batch.base_offset + batch.last_offset_delta + 1)
 
-    def fail_partition(self, state: PartitionFetch, error: ClientError) -> None:
+    def fail_partition(self, state: PartitionFetchState, error: ClientError) -> None:
         """Stop fetching a partition that cannot be read, and queue its error."""
         self.detach(state)
         self.report_error(error)
@@ -225,7 +225,7 @@ class Fetcher:
         """Return whether the partition's topic was deleted since it was assigned."""
         return self._states.get(pair) in self._deleted_partitions
 
-    def _topic_deleted_error(self, state: PartitionFetch, error: TopicUnknown) -> TopicUnknown:
+    def _topic_deleted_error(self, state: PartitionFetchState, error: TopicUnknown) -> TopicUnknown:
         """Build the error for a deleted topic with its name, because the node's error has only its id."""
         self._metadata.request_refresh()
         known = self._metadata.known_topic(state.topic)
@@ -250,16 +250,16 @@ class Fetcher:
         While the denial lasts, the error is repeated at most once per `total_timeout_ms`.
         """
         now_ms = self._metadata.environment.clock.monotonic_ms()
-        denial = self._denials.get(topic)
+        denial = self._access_errors_by_topic.get(topic)
         if denial is None or now_ms - denial[0] >= self._metadata.policy.total_timeout_ms:
-            self.forget_denial(topic)
+            self.clear_access_error(topic)
             error = copy_error(with_topic_name(error, topic))
-            self._denials[topic] = now_ms, error
+            self._access_errors_by_topic[topic] = now_ms, error
             self.report_error(error)
 
-    def forget_denial(self, topic: str) -> None:
+    def clear_access_error(self, topic: str) -> None:
         """Discard a topic's queued permission error, because access is back or the assignment changed."""
-        denial = self._denials.pop(topic, None)
+        denial = self._access_errors_by_topic.pop(topic, None)
         if denial is not None and denial[1] in self._errors:
             self._errors.remove(denial[1])
 
@@ -278,12 +278,12 @@ class Fetcher:
 
     # Routing.
 
-    def _cancel_retry(self, state: PartitionFetch) -> None:
+    def _cancel_retry(self, state: PartitionFetchState) -> None:
         if state.blocked is not None:
             state.blocked.cancel()
             state.blocked = None
 
-    def _route(self, state: PartitionFetch) -> None:
+    def _fetch_from_leader(self, state: PartitionFetchState) -> None:
         """Request a partition from its leader, or retry soon if no leader is known."""
         self._cancel_retry(state)
         if (
@@ -296,7 +296,7 @@ class Fetcher:
             state.topic_id, state.partition
         )
         if address is None:
-            self._route_later(state)
+            self._schedule_fetch_retry(state)
             return
         if state.stream is not None and state.stream.address != address:
             state.stream.remove(state)
@@ -306,14 +306,14 @@ class Fetcher:
             stream = self._streams[address] = FetchStream(connection, self, self._policy)
         stream.add(state)
 
-    def _route_later(self, state: PartitionFetch, at_least_ms: float = 0) -> None:
+    def _schedule_fetch_retry(self, state: PartitionFetchState, at_least_ms: float = 0) -> None:
         self._cancel_retry(state)
         self._metadata.request_refresh()
-        wait_ms = max(state.backoff.next_ms(), at_least_ms)
+        wait_ms = max(state.backoff.next_delay_ms(), at_least_ms)
         loop = asyncio.get_running_loop()
-        state.blocked = loop.call_later(wait_ms / 1_000, self._route, state)
+        state.blocked = loop.call_later(wait_ms / 1_000, self._fetch_from_leader, state)
 
-    def _on_metadata(self) -> None:
+    def _on_metadata_refreshed(self) -> None:
         """After a metadata refresh, report any access error for the partitions that wait to be retried.
 
         Such a partition has no stream to a leader, which would otherwise report the error.
@@ -325,18 +325,18 @@ class Fetcher:
     # FetchOwner.
 
     def on_response(
-        self, call: FetchCall, state: PartitionFetch, response: FetchResponse, size_bytes: int
+        self, call: FetchCall, state: PartitionFetchState, response: FetchResponse, size_bytes: int
     ) -> None:
         """Handle batches, a redirect or an error for a partition."""
         if response.HasField("error"):
             call.return_credit(size_bytes)
-            self._on_partition_error(state, from_wire(response.error))
+            self._on_partition_error(state, error_from_proto(response.error))
             return
-        self.forget_denial(state.topic)
+        self.clear_access_error(state.topic)
         if response.follower_address:
             call.return_credit(size_bytes)
             state.follower_address = response.follower_address
-            self._route(state)
+            self._fetch_from_leader(state)
             return
         state.backoff.reset()
         state.damaged_since_ms = None
@@ -347,25 +347,29 @@ class Fetcher:
         self._responses.append(_QueuedResponse(state, state.generation, call, response, size_bytes))
         self._arrived.set()
 
-    def _on_partition_error(self, state: PartitionFetch, error: ClientError) -> None:
+    def _on_partition_error(self, state: PartitionFetchState, error: ClientError) -> None:
         """Handle a node's error for a partition: route the partition again, retry later, or give up."""
         if state.follower_address:
             state.follower_address = ""
-            self._metadata.note_not_leader(state.topic_id, state.partition, error)
-            self._route(state)
+            self._metadata.apply_not_leader_hint(state.topic_id, state.partition, error)
+            self._fetch_from_leader(state)
         elif isinstance(error, NotLeader):
-            has_new_leader = self._metadata.note_not_leader(state.topic_id, state.partition, error)
-            self._route_later(state) if not has_new_leader else self._route(state)
+            has_new_leader = self._metadata.apply_not_leader_hint(
+                state.topic_id, state.partition, error
+            )
+            self._schedule_fetch_retry(state) if not has_new_leader else self._fetch_from_leader(
+                state
+            )
         elif isinstance(error, OffsetOutOfRange):
             self._on_out_of_range(state, error)
         elif isinstance(error, DataCorrupt):
             self._on_damaged_data(state, error)
         elif is_access_error(error):
             self.denied(state.topic, error)
-            self._route_later(state, DENIED_PAUSE_MS)
-        elif error.retriable or (self.follows_group and isinstance(error, TopicUnknown)):
-            self._warn_if_lasting(state, error)
-            self._route_later(state, error.retry_after_ms)
+            self._schedule_fetch_retry(state, DENIED_PAUSE_MS)
+        elif error.retriable or (self.is_assigned_by_group and isinstance(error, TopicUnknown)):
+            self._warn_if_error_persists(state, error)
+            self._schedule_fetch_retry(state, error.retry_after_ms)
         elif isinstance(error, TopicUnknown):
             self.detach(state)
             self._deleted_partitions[state] = error
@@ -373,7 +377,7 @@ class Fetcher:
         else:
             self.fail_partition(state, error)
 
-    def _warn_if_lasting(self, state: PartitionFetch, error: ClientError) -> None:
+    def _warn_if_error_persists(self, state: PartitionFetchState, error: ClientError) -> None:
         """Log one warning if a partition's fetches keep failing with retriable errors.
 
         Without the warning, the failure would look like a topic that has no new records.
@@ -386,7 +390,7 @@ class Fetcher:
             where = {"topic": state.topic, "partition": state.partition}
             LOG.warning("fetch_keeps_failing", extra={**where, "error": str(error)})
 
-    def _on_damaged_data(self, state: PartitionFetch, error: DataCorrupt) -> None:
+    def _on_damaged_data(self, state: PartitionFetchState, error: DataCorrupt) -> None:
         """Retry a fetch after the leader has reported corrupt data at the partition's position.
 
         A node repairs most damage within seconds. If the damage lasts for `total_timeout_ms`, queue an
@@ -401,16 +405,16 @@ class Fetcher:
             self.report_error(
                 DataCorrupt(f"{where}: {error.message}", reason=error.reason, code=error.code)
             )
-        self._route_later(state, error.retry_after_ms)
+        self._schedule_fetch_retry(state, error.retry_after_ms)
 
-    def on_stream_lost(self, states: Sequence[PartitionFetch], error: ClientError) -> None:
+    def on_stream_lost(self, states: Sequence[PartitionFetchState], error: ClientError) -> None:
         """Schedule new fetches for the partitions whose stream to a node has broken."""
         for state in states:
             state.follower_address = ""
             if is_access_error(error):
                 self._on_partition_error(state, error)
             else:
-                self._route_later(state, error.retry_after_ms)
+                self._schedule_fetch_retry(state, error.retry_after_ms)
 
     def on_defect(self, error: BaseException) -> None:
         """Make every read raise ClientDefect, because a background task of the consumer has crashed."""

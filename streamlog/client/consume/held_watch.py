@@ -16,24 +16,24 @@ STALLED_AFTER_MS: Final = 3_000
 LOOKUP_TIMEOUT_MS: Final = 1_000
 
 
-class OpenTransactionWatch:
+class BlockedReadLogger:
     """Logs a warning when a read up to fixed end offsets stalls behind an open transaction.
 
     The event is `reading_awaits_transaction`. It is logged once per stall.
     """
 
     def __init__(self, placement: StartOffsetResolver, clock: ClientClock) -> None:
-        self._placement = placement
+        self._start_resolver = placement
         self._clock = clock
         self._positions: dict[TopicPartition, int] = {}
         self._check_at_ms: float | None = None
 
-    async def note_unfinished(self, pairs: Iterable[TopicPartition]) -> None:
+    async def warn_if_blocked(self, pairs: Iterable[TopicPartition]) -> None:
         """Log a warning if an open transaction keeps these partitions from their end offsets.
 
         Call this after every poll. The leaders are asked only when no position has moved for a while.
         """
-        states = ((pair, self._placement.fetcher.state_of(pair)) for pair in pairs)
+        states = ((pair, self._start_resolver.fetcher.state_of(pair)) for pair in pairs)
         positions = {pair: state.fetch_offset for pair, state in states if state is not None}
         now_ms = self._clock.monotonic_ms()
         if positions != self._positions:
@@ -45,7 +45,7 @@ class OpenTransactionWatch:
                 await self._log_blocked_partitions()
 
     async def _log_blocked_partitions(self) -> None:
-        found = await self._placement.records_at(self._positions, LOOKUP_TIMEOUT_MS)
+        found = await self._start_resolver.records_at(self._positions, LOOKUP_TIMEOUT_MS)
         if held := [pair for pair, at in found.items() if at.held_by_transaction]:
             names = [f"{topic}/{number}" for topic, number in sorted(held)]
             LOG.warning("reading_awaits_transaction", extra={"partitions": names})

@@ -32,24 +32,24 @@ class BoundedReading:
     def __init__(self, consumer: Consumer, ends: Mapping[TopicPartition, int]) -> None:
         self._consumer = consumer
         self._transaction_watch = prepare_bounded_read(consumer)
-        self._ends = ends
-        self._unreached_ends = dict(ends)
+        self._end_offsets = ends
+        self._unreached_end_offsets = dict(ends)
         """The ends of the partitions that have not reached them yet."""
 
     async def check_finished(self) -> bool:
         """Pause the partitions that have reached their end, and return whether all have."""
-        for pair, end in list(self._unreached_ends.items()):
+        for pair, end in list(self._unreached_end_offsets.items()):
             if await self._consumer.position(pair) >= end:
                 self._consumer.pause(pair)
-                del self._unreached_ends[pair]
-        await self._transaction_watch.note_unfinished(self._unreached_ends)
-        return not self._unreached_ends
+                del self._unreached_end_offsets[pair]
+        await self._transaction_watch.warn_if_blocked(self._unreached_end_offsets)
+        return not self._unreached_end_offsets
 
     def records_before_end(
         self, pair: TopicPartition, records: list[ConsumerRecord]
     ) -> list[ConsumerRecord]:
         """Return the records that are before their partition's end."""
-        end = self._ends[pair]
+        end = self._end_offsets[pair]
         return [record for record in records if record.offset < end]
 
 

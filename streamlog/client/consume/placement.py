@@ -21,15 +21,15 @@ from streamlog.client.connections.offset_lookup import (
     OffsetTarget,
     RecordAtOffset,
 )
-from streamlog.client.consume.fetch_stream import PartitionFetch
+from streamlog.client.consume.fetch_stream import PartitionFetchState
 from streamlog.client.consume.fetcher import DENIED_PAUSE_MS, Fetcher
 from streamlog.client.consume.starting import (
     GroupStart,
     PositionPolicies,
     PositionReset,
     StartPosition,
-    as_milliseconds,
-    check_time,
+    check_start_time,
+    start_time_to_unix_ms,
 )
 from streamlog.client.errors import OffsetOutOfRange, PermissionDenied, PositionUnknown
 from streamlog.client.log import LOG
@@ -58,7 +58,7 @@ class StartOffsetResolver:
     """
     on_start_resolved: Callable[[TopicPartition, int], None] | None
     """A callback that receives a partition's start offset, also after a policy has reset it."""
-    on_removed: Callable[[TopicPartition], None] | None
+    on_partition_removed: Callable[[TopicPartition], None] | None
     """A callback that receives a partition that is being removed, while its position is still known."""
 
     def __init__(
@@ -70,7 +70,7 @@ class StartOffsetResolver:
         on_reset: Callable[[PositionReset], None] | None,
     ) -> None:
         self._metadata = metadata
-        self._lookup = lookup
+        self._offset_lookup = lookup
         self._clock = clock
         self._policies = policies
         self._on_reset = on_reset
@@ -82,17 +82,17 @@ class StartOffsetResolver:
         """The partitions whose position was out of range, with that position and the policy's name."""
         self._paused: dict[TopicPartition, None] = {}
         """The partitions that the application has paused."""
-        self._held_by_group: dict[TopicPartition, None] = {}
+        self._paused_by_group: dict[TopicPartition, None] = {}
         """The partitions that the consumer group holds back, because they are arriving or leaving.
         """
-        self._denied_timer: asyncio.TimerHandle | None = None
+        self._permission_retry_timer: asyncio.TimerHandle | None = None
         """The timer for the next attempt, while all partitions without a start were recently denied."""
         self._is_metadata_stale = False
         """Whether a topic was deleted, so that its cached metadata is stale."""
-        self.start_needed = asyncio.Event()
+        self.start_lookup_needed = asyncio.Event()
         """An event that is set when a partition may need a start offset, which a member then looks up."""
         self.fetch_committed = self.keep = None
-        self.on_start_resolved = self.on_removed = None
+        self.on_start_resolved = self.on_partition_removed = None
 
     @property
     def assignment(self) -> list[TopicPartition]:
@@ -126,7 +126,7 @@ class StartOffsetResolver:
         if start is None:
             start = "committed" if self.fetch_committed is not None else self.default_start()
         elif isinstance(start, timedelta | datetime):
-            check_time("start", start)
+            check_start_time("start", start)
         elif isinstance(start, Real):
             start = checked_offset(start)
         elif start not in allowed:
@@ -136,7 +136,7 @@ class StartOffsetResolver:
             )
         assigned = dict.fromkeys(pairs)
         for pair in self.assignment:
-            self.fetcher.forget_denial(pair.topic)
+            self.fetcher.clear_access_error(pair.topic)
         for pair in self.fetcher.partitions:
             is_gone = self.fetcher.is_topic_deleted(pair)
             if is_gone or pair not in assigned:
@@ -146,19 +146,19 @@ class StartOffsetResolver:
         self._unresolved_starts = {pair: start for pair in pairs if pair not in known}
         self._out_of_range_positions.clear()
         self._paused = {pair: None for pair in self._paused if pair in assigned}
-        self._end_denial_pause()
+        self._allow_permission_retry()
 
     # Changes by the consumer group.
 
-    def add_held(self, pair: TopicPartition, start: GroupStart) -> None:
+    def add_paused_partition(self, pair: TopicPartition, start: GroupStart) -> None:
         """Add a partition that the consumer group has assigned, but do not read it before `release`.
 
         `start` is where the consumer group says that reading begins.
         """
-        self._unresolved_starts[pair] = self._from_group_start(start)
-        self._held_by_group[pair] = None
+        self._unresolved_starts[pair] = self._to_start_position(start)
+        self._paused_by_group[pair] = None
 
-    def _from_group_start(self, start: GroupStart) -> StartPosition:
+    def _to_start_position(self, start: GroupStart) -> StartPosition:
         """Convert the start that a consumer group has for a partition to a `StartPosition`.
 
         Return the placeholder "committed" if the `no_position` policy must decide. That is so if the
@@ -174,7 +174,7 @@ class StartOffsetResolver:
 
         The application's own `resume` does not end this pause.
         """
-        self._held_by_group[pair] = None
+        self._paused_by_group[pair] = None
         state = self.fetcher.state_of(pair)
         if state is not None:
             self.fetcher.pause(state)
@@ -184,8 +184,8 @@ class StartOffsetResolver:
 
         Raises PositionUnknown if the partition has no start position. It then waits for a `seek`.
         """
-        self._held_by_group.pop(pair, None)
-        self.start_needed.set()
+        self._paused_by_group.pop(pair, None)
+        self.start_lookup_needed.set()
         if self._unresolved_starts.get(pair) == "committed":
             try:
                 self._unresolved_starts[pair] = self.default_start()
@@ -203,11 +203,11 @@ class StartOffsetResolver:
             self._unresolved_starts,
             self._out_of_range_positions,
             self._paused,
-            self._held_by_group,
+            self._paused_by_group,
         ):
             kept.pop(pair, None)
-        if self.on_removed is not None:
-            self.on_removed(pair)
+        if self.on_partition_removed is not None:
+            self.on_partition_removed(pair)
         if self.fetcher.state_of(pair) is not None:
             self.fetcher.remove(pair)
 
@@ -220,7 +220,7 @@ class StartOffsetResolver:
         return [
             pair
             for pair, start in self._unresolved_starts.items()
-            if pair not in self._held_by_group
+            if pair not in self._paused_by_group
             and (start != "committed" or self.fetch_committed is not None)
         ]
 
@@ -239,7 +239,7 @@ class StartOffsetResolver:
         self._check_assigned(pair)
         self._paused.pop(pair, None)
         state = self.fetcher.state_of(pair)
-        if state is not None and pair not in self._held_by_group:
+        if state is not None and pair not in self._paused_by_group:
             self.fetcher.resume(state)
 
     def _check_assigned(self, pair: TopicPartition) -> None:
@@ -255,7 +255,7 @@ class StartOffsetResolver:
         else:
             self.fetcher.seek(self.state_of(pair), offset)
 
-    def state_of(self, pair: TopicPartition) -> PartitionFetch:
+    def state_of(self, pair: TopicPartition) -> PartitionFetchState:
         """Return a partition's fetch state. Raises ValueError if it has none."""
         state = self.fetcher.state_of(pair)
         if state is None:
@@ -267,7 +267,7 @@ class StartOffsetResolver:
 
         The permission errors are queued for the application, and those topics are retried after a pause.
         """
-        if not self._unresolved_starts or self._denied_timer is not None:
+        if not self._unresolved_starts or self._permission_retry_timer is not None:
             return
         try:
             await self.place()
@@ -281,10 +281,12 @@ class StartOffsetResolver:
                 except PermissionDenied as error:
                     self.fetcher.denied(name, error)
             loop = asyncio.get_running_loop()
-            self._denied_timer = loop.call_later(DENIED_PAUSE_MS / 1_000, self._end_denial_pause)
+            self._permission_retry_timer = loop.call_later(
+                DENIED_PAUSE_MS / 1_000, self._allow_permission_retry
+            )
 
-    def _end_denial_pause(self) -> None:
-        self._denied_timer = None
+    def _allow_permission_retry(self) -> None:
+        self._permission_retry_timer = None
         self.fetcher.wake()
 
     async def place(self, topic_ids: Mapping[TopicPartition, int] | None = None) -> None:
@@ -298,13 +300,13 @@ class StartOffsetResolver:
             await self._metadata.refresh()
             self._is_metadata_stale = False
         by_start: dict[StartPosition, list[TopicPartition]] = {}
-        for pair, start in (await self._pending_starts(topic_ids)).items():
+        for pair, start in (await self._load_start_positions(topic_ids)).items():
             by_start.setdefault(start, []).append(pair)
         for start, pairs in by_start.items():
             if isinstance(start, int):
                 offsets = dict.fromkeys(pairs, start)
             else:
-                found = await self.offsets(pairs, self._lookup_target(start))
+                found = await self.offsets(pairs, self._to_offset_target(start))
                 offsets = {pair: at.offset for pair, at in found.items()}
                 await self._commit_chosen_starts(start, offsets)
             for pair in pairs:
@@ -316,7 +318,7 @@ class StartOffsetResolver:
                     continue  # The partition was removed meanwhile.
                 del self._unresolved_starts[pair]
                 offset = now if isinstance(now, int) else offsets[pair]
-                paused = pair in self._paused or pair in self._held_by_group
+                paused = pair in self._paused or pair in self._paused_by_group
                 self.fetcher.add(pair, topic.topic_id, offset, paused=paused)
                 if self.on_start_resolved is not None:
                     self.on_start_resolved(pair, offset)
@@ -344,7 +346,7 @@ class StartOffsetResolver:
             )  # A concurrent `place` must not apply the policy again.
             await self.keep(fresh)
 
-    async def _pending_starts(
+    async def _load_start_positions(
         self, topic_ids: Mapping[TopicPartition, int] | None
     ) -> dict[TopicPartition, StartPosition]:
         """Return the start position of each partition that has no offset yet, fetching committed offsets.
@@ -360,13 +362,13 @@ class StartOffsetResolver:
         if committed:
             found = {} if self.fetch_committed is None else await self.fetch_committed(committed)
             for pair in committed:
-                start = self._from_group_start(found.get(pair))
+                start = self._to_start_position(found.get(pair))
                 starts[pair] = self.default_start() if start == "committed" else start
         return starts
 
-    def _lookup_target(self, start: StartPosition) -> OffsetTarget:
+    def _to_offset_target(self, start: StartPosition) -> OffsetTarget:
         if isinstance(start, timedelta | datetime):
-            return as_milliseconds(start, self._clock.wall_ms())
+            return start_time_to_unix_ms(start, self._clock.wall_ms())
         return start  # a policy
 
     async def offsets(
@@ -377,7 +379,7 @@ class StartOffsetResolver:
         Raises TopicUnknown, ValueError or ConnectionLost.
         """
         ids = await self._metadata.partition_ids(pairs)
-        found = await self._lookup.find_offsets(list(ids.values()), position)
+        found = await self._offset_lookup.find_offsets(list(ids.values()), position)
         return dict(zip(ids, found, strict=True))
 
     async def records_at(
@@ -385,10 +387,10 @@ class StartOffsetResolver:
     ) -> dict[TopicPartition, RecordAtOffset]:
         """Look up the record at each offset, for the leaders that answer in time. Raises ClientError."""
         ids = await self._metadata.partition_ids(list(offsets))
-        found = await self._lookup.records_at({ids[p]: offsets[p] for p in ids}, timeout_ms)
+        found = await self._offset_lookup.records_at({ids[p]: offsets[p] for p in ids}, timeout_ms)
         return {pair: found[each] for pair, each in ids.items() if each in found}
 
-    def on_out_of_range(self, state: PartitionFetch, error: OffsetOutOfRange) -> None:
+    def on_out_of_range(self, state: PartitionFetchState, error: OffsetOutOfRange) -> None:
         """Handle an OffsetOutOfRange from a fetch, as the `below_start` or `above_end` policy says."""
         error = _with_partition_name(state, error)
         try:
@@ -397,7 +399,7 @@ class StartOffsetResolver:
             self.fetcher.fail_partition(state, error)
             return
         offset = state.fetch_offset
-        policy, why = self._policies.for_offset(offset, first)
+        policy, why = self._policies.for_out_of_range_offset(offset, first)
         pair = TopicPartition(state.topic, state.partition)
         if policy == "error":
             self.fetcher.fail_partition(state, error)
@@ -406,7 +408,7 @@ class StartOffsetResolver:
             self._unresolved_starts[pair] = policy
             self._out_of_range_positions[pair] = offset, why
             self.fetcher.wake()
-            self.start_needed.set()
+            self.start_lookup_needed.set()
 
     def _report_reset(
         self, pair: TopicPartition, before: int, to: int, why: Literal["below_start", "above_end"]
@@ -426,7 +428,7 @@ class StartOffsetResolver:
             call_and_log_errors(self._on_reset, reset)
 
 
-def _with_partition_name(state: PartitionFetch, error: OffsetOutOfRange) -> OffsetOutOfRange:
+def _with_partition_name(state: PartitionFetchState, error: OffsetOutOfRange) -> OffsetOutOfRange:
     """Add the partition to the error, so that the application knows which one to seek."""
     return OffsetOutOfRange(
         f"{state.topic}/{state.partition}: {error.message}",

@@ -11,11 +11,11 @@ from typing import TYPE_CHECKING
 from streamlog.client.arguments import (
     Partitions,
     TimeMs,
-    checked_by_partition,
     checked_offset,
+    checked_partition_mapping,
     checked_time_ms,
+    checked_topic_partition,
     topic_name,
-    topic_partition,
     topic_partitions,
 )
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
@@ -104,7 +104,7 @@ class ConsumerPositionMethods:
             ValueError: The partition is not assigned, or the offset is negative.
         """
         self._check_and_end_iteration()
-        self._seek(topic_partition(partition), checked_offset(offset))
+        self._seek(checked_topic_partition(partition), checked_offset(offset))
 
     async def seek_to_beginning(self, *partitions: Partitions) -> None:
         """Move assigned partitions to their oldest record.
@@ -133,7 +133,9 @@ class ConsumerPositionMethods:
             times_ms: The time for each (topic, number) pair, as Unix milliseconds or a datetime
                 with a time zone.
         """
-        for time_ms, pairs in _group_by_time(checked_by_partition("times_ms", times_ms)).items():
+        for time_ms, pairs in _group_by_time(
+            checked_partition_mapping("times_ms", times_ms)
+        ).items():
             await self._seek_all(pairs, time_ms)
 
     async def _seek_all(self, partitions: Sequence[Partitions], to: OffsetTarget) -> None:
@@ -161,7 +163,7 @@ class ConsumerPositionMethods:
             ValueError: The partition is not assigned.
         """
         self._check_and_end_iteration()
-        pair = topic_partition(partition)
+        pair = checked_topic_partition(partition)
         if self._group is None or not self._group.is_member:
             await self._start_resolver.resolve_permitted_starts()
             if self._start_resolver.fetcher.state_of(pair) is None:
@@ -217,7 +219,7 @@ class ConsumerPositionMethods:
             The first offset at or after the time in each partition, or its end if there is none.
         """
         self._check_and_end_iteration()
-        times = checked_by_partition("times_ms", times_ms)
+        times = checked_partition_mapping("times_ms", times_ms)
         found: dict[TopicPartition, OffsetAtTime] = {}
         for time_ms, pairs in _group_by_time(times).items():
             found |= await self._start_resolver.offsets(pairs, time_ms)

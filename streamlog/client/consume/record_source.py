@@ -12,7 +12,7 @@ from operator import length_hint
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from streamlog.client.consume.decoding import decode_records
-from streamlog.client.consume.fetch_stream import PartitionFetch
+from streamlog.client.consume.fetch_stream import PartitionFetchState
 from streamlog.client.consume.fetcher import Fetcher
 from streamlog.client.errors import (
     DataCorrupt,
@@ -75,14 +75,14 @@ class RecordSource:
         self._key_deserializer = key_deserializer
         self._value_deserializer = value_deserializer
         self._has_deserializer = key_deserializer is not None or value_deserializer is not None
-        self._schemas: SchemaPrefetcher | None = None
+        self._schema_prefetcher: SchemaPrefetcher | None = None
         of_key = getattr(key_deserializer, "_schema_deserializer", None)
         of_value = getattr(value_deserializer, "_schema_deserializer", None)
         if of_key or of_value:
             # This import is late because only the schema registry's deserializers need it.
             from streamlog.client.consume import schema_wait
 
-            self._schemas = schema_wait.SchemaPrefetcher(of_key, of_value, fetcher.wake)
+            self._schema_prefetcher = schema_wait.SchemaPrefetcher(of_key, of_value, fetcher.wake)
         self._leftover_batch: ConsumerBatch | None = None
         """The records of a decoded batch that were not taken yet. They are not deserialized."""
         self._iteration: tuple[ConsumerBatch, Iterator[ConsumerRecord]] | None = None
@@ -90,8 +90,8 @@ class RecordSource:
 
     async def close(self) -> None:
         """Stop fetching schemas."""
-        if self._schemas is not None:
-            await self._schemas.close()
+        if self._schema_prefetcher is not None:
+            await self._schema_prefetcher.close()
 
     def take_batch(self, limit: int | None) -> ConsumerBatch | None:
         """Return the next batch of at most `limit` records, or None if none has arrived.
@@ -137,7 +137,7 @@ class RecordSource:
         left = length_hint(iterator)
         if left:
             deque(iterator, maxlen=0)
-            self._put_back(batch._replace(records=batch.records[-left:]))
+            self._keep_for_next_read(batch._replace(records=batch.records[-left:]))
         if self.gate is not None and left < len(batch.records):
             pair = TopicPartition(batch.topic, batch.partition)
             self.gate.on_iteration_ended(pair, batch.records[-left - 1].offset)
@@ -174,7 +174,7 @@ class RecordSource:
         """The number of records that remain in the current iteration."""
         return 0 if self._iteration is None else length_hint(self._iteration[1])
 
-    def drop_leftovers(self, pair: TopicPartition) -> None:
+    def drop_unreturned_records(self, pair: TopicPartition) -> None:
         """Discard this partition's records that were decoded but not yet returned to the application."""
         if self._leftover_batch is not None and pair == (
             self._leftover_batch.topic,
@@ -197,10 +197,12 @@ class RecordSource:
         if batch is None:
             return None, None
         if limit is not None and len(batch.records) > limit:
-            batch = self._take_prefix(batch, limit)
+            batch = self._take_first_records(batch, limit)
         if (
-            self._schemas is not None
-            and not (batch := self._prefix_with_schemas(batch, self._schemas)).records
+            self._schema_prefetcher is not None
+            and not (
+                batch := self._take_records_with_schemas(batch, self._schema_prefetcher)
+            ).records
         ):
             return None, None
         made = (
@@ -212,16 +214,16 @@ class RecordSource:
             gate.on_records_returned(TopicPartition(batch.topic, batch.partition))
         return batch, made
 
-    def _prefix_with_schemas(
+    def _take_records_with_schemas(
         self, batch: ConsumerBatch, schemas: SchemaPrefetcher
     ) -> ConsumerBatch:
         """Return a batch's leading records whose schemas are cached. Keep the rest for a later read."""
         try:
             count = schemas.ready(batch.records)
         except BaseException:
-            self._put_back(batch)
+            self._keep_for_next_read(batch)
             raise
-        return batch if count == len(batch.records) else self._take_prefix(batch, count)
+        return batch if count == len(batch.records) else self._take_first_records(batch, count)
 
     def _next_decoded_batch(self) -> ConsumerBatch | None:
         if self._leftover_batch is not None:
@@ -237,15 +239,15 @@ class RecordSource:
             if records:
                 state = current[0]
                 return ConsumerBatch(state.topic, state.partition, records)
-            self._fetcher.passed_gap = True
+            self._fetcher.has_skipped_offsets = True
         return None
 
-    def _take_prefix(self, batch: ConsumerBatch, count: int) -> ConsumerBatch:
+    def _take_first_records(self, batch: ConsumerBatch, count: int) -> ConsumerBatch:
         """Return the first `count` records of a batch, and keep the rest for the next read."""
-        self._put_back(batch._replace(records=batch.records[count:]))
+        self._keep_for_next_read(batch._replace(records=batch.records[count:]))
         return batch._replace(records=batch.records[:count])
 
-    def _put_back(self, batch: ConsumerBatch) -> None:
+    def _keep_for_next_read(self, batch: ConsumerBatch) -> None:
         """Keep decoded records for the next read to return first, and rewind the position to them."""
         pair = TopicPartition(batch.topic, batch.partition)
         if self._leftover_batch is not None:
@@ -256,7 +258,7 @@ class RecordSource:
         if state is not None:
             state.position = batch.records[0].offset
 
-    def _decode(self, state: PartitionFetch, batch: RecordBatch) -> list[ConsumerRecord]:
+    def _decode(self, state: PartitionFetchState, batch: RecordBatch) -> list[ConsumerRecord]:
         assert state.position is not None
         try:
             records = decode_records(batch, state.topic, state.position, self._decompressor)
@@ -298,9 +300,9 @@ class RecordSource:
             for record in batch.records:
                 records.append(self.deserialize(record))  # noqa: PERF401 - keeps partial results
         except RecordUndecodable:
-            if not self._take_prefix(batch, len(records)).records:
+            if not self._take_first_records(batch, len(records)).records:
                 raise
         except BaseException:
-            self._put_back(batch)
+            self._keep_for_next_read(batch)
             raise
         return batch._replace(records=records)

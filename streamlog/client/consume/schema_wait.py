@@ -48,14 +48,14 @@ class SchemaPrefetcher:
         """
         parts = {"key": of_key, "value": of_value}
         self._deserializers = [(attrgetter(name), each) for name, each in parts.items() if each]
-        self._wake = wake
+        self._wake_reader = wake
         self._tasks = Tasks(
             lambda error: self._finish_fetch(client_defect_error("consumer", error))
         )
         self._is_fetching = False
-        self._header = b""
+        self._last_schema_header = b""
         """The header whose schema was fetched last."""
-        self._error: ClientError | None = None
+        self._last_fetch_error: ClientError | None = None
 
     def ready(self, records: Sequence[ConsumerRecord]) -> int:
         """Count the leading records whose schemas are cached. If none are, fetch the missing schema.
@@ -79,14 +79,14 @@ class SchemaPrefetcher:
     def _start_fetch(
         self, deserializer: SchemaFetchingDeserializer, header: bytes, first: ConsumerRecord
     ) -> None:
-        error = self._error
-        self._error = None
-        if error is not None and header == self._header:
+        error = self._last_fetch_error
+        self._last_fetch_error = None
+        if error is not None and header == self._last_schema_header:
             error.add_note(f"needed for {first.topic}/{first.partition} at offset {first.offset}")
             raise error
         if not self._is_fetching:
             self._is_fetching = True
-            self._header = header
+            self._last_schema_header = header
             self._tasks.start(self._fetch(deserializer, header))
 
     async def _fetch(self, deserializer: SchemaFetchingDeserializer, header: bytes) -> None:
@@ -104,5 +104,5 @@ class SchemaPrefetcher:
 
     def _finish_fetch(self, error: ClientError | None) -> None:
         self._is_fetching = False
-        self._error = error
-        self._wake()
+        self._last_fetch_error = error
+        self._wake_reader()

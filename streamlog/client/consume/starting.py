@@ -68,14 +68,14 @@ class PositionPolicies:
         for name in ("no_position", "below_start", "above_end"):
             policy = getattr(self, name)
             if isinstance(policy, timedelta | datetime):
-                check_time(name, policy)
+                check_start_time(name, policy)
             elif policy not in ("earliest", "latest", "error"):
                 raise ValueError(
                     f"{name} is {policy!r}; allowed are 'earliest', 'latest', 'error', a timedelta"
                     " and a datetime"
                 )
 
-    def for_offset(
+    def for_out_of_range_offset(
         self, offset: int, start: int
     ) -> tuple[ResetPolicy, Literal["below_start", "above_end"]]:
         """Return the policy for an out-of-range offset, with its name: "below_start" or "above_end".
@@ -87,7 +87,7 @@ class PositionPolicies:
         return self.above_end, "above_end"
 
 
-def check_time(name: str, time: timedelta | datetime) -> None:
+def check_start_time(name: str, time: timedelta | datetime) -> None:
     """Raise ValueError for a negative timedelta, or for a datetime without a time zone."""
     if isinstance(time, datetime):
         checked_time_ms(name, time)
@@ -95,7 +95,7 @@ def check_time(name: str, time: timedelta | datetime) -> None:
         raise ValueError(f"{name} is {time}; a time span must not be negative")
 
 
-def as_milliseconds(time: timedelta | datetime, now_ms: int) -> int:
+def start_time_to_unix_ms(time: timedelta | datetime, now_ms: int) -> int:
     """Convert a datetime, or a timedelta before now, to Unix milliseconds."""
     if isinstance(time, datetime):
         return checked_time_ms("time", time)

@@ -10,8 +10,8 @@ Each part calls only the parts below it:
               member, progress, commits   track what is owned, processed and pending
 
 A lower part signals upwards through an `asyncio.Event`. `OffsetCommitQueue.send_needed` means that there
-may be something to send. `ConsumerProgress.advanced` means that the application has finished its current
-records. `StartOffsetResolver.start_needed` means that a partition may need a start offset.
+may be something to send. `ConsumerProgress.records_finished` means that the application has finished its current
+records. `StartOffsetResolver.start_lookup_needed` means that a partition may need a start offset.
 
 A record is "in hand", or "in process", from when it is returned to the application until the
 application asks for more or commits it. It is "done" afterwards.

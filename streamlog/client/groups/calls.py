@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Any
 from streamlog.client.arguments import (
     check_functions,
     check_text,
-    checked_by_partition,
     checked_offset,
+    checked_partition_mapping,
     topic_partitions,
 )
 from streamlog.client.consume.position_calls import ConsumerPositionMethods
@@ -235,7 +235,7 @@ def _checked_offsets(
         return None
     return {
         pair: _to_offset_and_metadata(at)
-        for pair, at in checked_by_partition("offsets", offsets).items()
+        for pair, at in checked_partition_mapping("offsets", offsets).items()
     }
 
 

@@ -178,23 +178,26 @@ class OffsetCommitQueue:
     @property
     def pending_partitions(self) -> list[TopicPartition]:
         """The partitions that have unanswered commits."""
-        return [pair for commit in self._unanswered for pair in commit.partitions_by_id.values()]
+        return [
+            pair for commit in self._unanswered_commits for pair in commit.partitions_by_id.values()
+        ]
 
     def has_pending_for(self, partitions: Iterable[PartitionId]) -> bool:
         """Return whether any of these partitions has an unanswered commit."""
         partition_ids = dict.fromkeys(partitions)
         return any(
-            not partition_ids.keys().isdisjoint(commit.offsets) for commit in self._unanswered
+            not partition_ids.keys().isdisjoint(commit.offsets)
+            for commit in self._unanswered_commits
         )
 
     @property
-    def _unanswered(self) -> list[PendingCommit]:
+    def _unanswered_commits(self) -> list[PendingCommit]:
         """The unanswered commits, oldest first."""
         sent = [] if self._in_flight is None else [self._in_flight]
         return [*sent, *self._waiting]
 
     def _take_all(self) -> list[PendingCommit]:
-        commits = self._unanswered
+        commits = self._unanswered_commits
         self._in_flight = None
         self._waiting.clear()
         return commits

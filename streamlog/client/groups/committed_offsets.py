@@ -28,7 +28,7 @@ class CommittedOffsetsClient:
         """
         return (await self._fetch_pages(pairs))[0]
 
-    async def fetch_starts(
+    async def fetch_start_positions(
         self, pairs: Sequence[TopicPartition]
     ) -> dict[TopicPartition, GroupStart]:
         """Fetch where the consumer group resumes each partition: at its committed offset, or "earliest".

@@ -83,14 +83,14 @@ class ConsumerCommitter:
         self._group = group
         self._commits = commits
         self._progress = progress
-        self._placement = placement
-        self._committed = committed
+        self._start_resolver = placement
+        self._offsets_client = committed
         self._metadata = metadata
         self._clock = clock
         self._tasks = tasks
         self._is_auto_commit = automatic
         self.timeouts = CommitTimeouts(metadata.policy.total_timeout_ms)
-        self._answered = asyncio.Event()
+        self._commit_answered = asyncio.Event()
         self._refused_partitions: dict[TopicPartition, None] = {}
         """The partitions whose background commits were refused in the current round of commits."""
 
@@ -113,7 +113,7 @@ class ConsumerCommitter:
                 ended.set_result(error)
 
         added = self._enqueue(
-            chosen, on_outcome, merges=False, by_application=self._declares_progress(offsets)
+            chosen, on_outcome, merges=False, by_application=self._sets_processed_offset(offsets)
         )
         try:
             error = await self.timeouts.wait(ended)
@@ -150,10 +150,10 @@ class ConsumerCommitter:
             return
         on_outcome = self._outcome_callback(chosen, on_commit)
         self._enqueue(
-            chosen, on_outcome, merges=True, by_application=self._declares_progress(offsets)
+            chosen, on_outcome, merges=True, by_application=self._sets_processed_offset(offsets)
         )
 
-    def _declares_progress(self, offsets: Offsets | None) -> bool:
+    def _sets_processed_offset(self, offsets: Offsets | None) -> bool:
         """Return whether a commit of `offsets` decides which returned records count as processed.
 
         Every commit by the application does, except one without explicit offsets in a rebalance callback.
@@ -168,7 +168,7 @@ class ConsumerCommitter:
         Raises CommitRefused if the member does not own a partition, or has lost it since it was read.
         """
         if offsets is None:
-            lost = self._progress.lost_in_process
+            lost = self._progress.partitions_lost_while_processing
             if lost and not self.in_callback:
                 raise _not_owned_error(lost, "they were lost after their records were read")
             found = self._progress.uncommitted_offsets(self.partitions, handed=not self.in_callback)
@@ -201,7 +201,7 @@ class ConsumerCommitter:
             )
         if offsets is None:
             # The transaction may hold results of these records, which the next owner reads again.
-            if (dropped := self._progress.dropped_uncommitted) is not None:
+            if (dropped := self._progress.partition_lost_uncommitted) is not None:
                 why = "it was lost with uncommitted records; close this consumer, and make another"
                 raise _not_owned_error([dropped], why)
             found = self._offsets_to_commit(None).items()
@@ -237,7 +237,7 @@ class ConsumerCommitter:
         chosen = {
             pair: OffsetAndMetadata(offset)
             for pair, offset in offsets.items()
-            if self._id_of(pair) is not None
+            if self._partition_id_of(pair) is not None
         }
         if not chosen:
             return  # The partitions were revoked meanwhile.
@@ -298,36 +298,38 @@ class ConsumerCommitter:
 
     async def wait_for_pending_commits(self, pairs: Sequence[TopicPartition]) -> None:
         """Wait until these partitions have no pending commit."""
-        ids = [key for pair in pairs if (key := self._id_of(pair)) is not None]
+        ids = [key for pair in pairs if (key := self._partition_id_of(pair)) is not None]
         while self._commits.has_pending_for(ids):
-            self._answered.clear()
-            await self._answered.wait()
+            self._commit_answered.clear()
+            await self._commit_answered.wait()
 
     # Commits of a non-member.
 
-    def become_standalone(self) -> None:
+    def switch_to_non_member(self) -> None:
         """Switch to committing offsets without ever joining the consumer group.
 
         This happens when the application assigns partitions itself, or commits before it subscribes.
         """
         if not self.is_standalone:
             self.is_standalone = True
-            self._placement.fetch_committed = self._starts_of
-            self._tasks.start(self._send_standalone_commits())
+            self._start_resolver.fetch_committed = self._fetch_start_positions
+            self._tasks.start(self._send_commits_as_non_member())
 
-    async def _starts_of(self, pairs: Sequence[TopicPartition]) -> dict[TopicPartition, GroupStart]:
+    async def _fetch_start_positions(
+        self, pairs: Sequence[TopicPartition]
+    ) -> dict[TopicPartition, GroupStart]:
         """Wait for these partitions' pending commits, and then fetch where the group resumes them."""
         await self.wait_for_pending_commits(pairs)
-        return await self._committed.fetch_starts(pairs)
+        return await self._offsets_client.fetch_start_positions(pairs)
 
-    async def _send_standalone_commits(self) -> None:
+    async def _send_commits_as_non_member(self) -> None:
         """Send the queued commits of a consumer that is not a group member, until cancelled."""
         while True:
             await self._commits.send_needed.wait()
             self._commits.send_needed.clear()
             while (commit := self._commits.next()) is not None:
                 try:
-                    await self._committed.store(commit)
+                    await self._offsets_client.store(commit)
                     self._commits.on_response(commit.sequence, None)
                 except ClientError as error:
                     if is_worth_retrying(error):
@@ -351,7 +353,7 @@ class ConsumerCommitter:
         """
         by_epoch: dict[int, dict[PartitionId, TopicPartition]] = {}
         for pair in offsets:
-            key = self._id_of(pair)
+            key = self._partition_id_of(pair)
             if key is None:
                 raise TopicUnknown(
                     f"topic {pair.topic} is not known; commit after reading it, or wait with"
@@ -373,10 +375,10 @@ class ConsumerCommitter:
             first = first or error
             if not left:
                 on_outcome(first)
-            self._answered.set()
+            self._commit_answered.set()
 
         if self.member is None:
-            self.become_standalone()
+            self.switch_to_non_member()
         added: list[PendingCommit] = []
         for epoch, names in by_epoch.items():
             pairs = list(names.values())
@@ -415,10 +417,12 @@ class ConsumerCommitter:
     def partitions(self) -> list[TopicPartition]:
         """The partitions that the consumer reads."""
         return (
-            self._placement.assignment if self.member is None else list(self.member.owned_by_name)
+            self._start_resolver.assignment
+            if self.member is None
+            else list(self.member.owned_by_name)
         )
 
-    def _id_of(self, pair: TopicPartition) -> PartitionId | None:
+    def _partition_id_of(self, pair: TopicPartition) -> PartitionId | None:
         if self.member is not None:
             hold = self.member.owned_by_name.get(pair)
             return None if hold is None else hold.partition

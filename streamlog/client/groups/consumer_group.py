@@ -49,12 +49,12 @@ class ConsumerGroup:
     ) -> None:
         self._options = options
         self._fetcher = fetcher
-        self._placement = placement
+        self._start_resolver = placement
         random = metadata.environment.random
         self._clock = clock = metadata.environment.session_clock
         self._tasks = tasks = Tasks(self._on_defect)
         self._is_started = False
-        self._is_broken = False
+        self._has_task_crashed = False
         self._shutdown_timeout: asyncio.Timeout | None = None
         self._member = member = LocalMemberState(
             lambda: _random_member_id(random),
@@ -93,7 +93,7 @@ class ConsumerGroup:
         )
         placement.keep = self.committer.keep
         placement.on_start_resolved = self._on_start_resolved
-        placement.on_removed = progress.drop_partition
+        placement.on_partition_removed = progress.drop_partition
 
     def start(self) -> None:
         """Join the group if the consumer has a subscription, and start automatic commits.
@@ -109,7 +109,7 @@ class ConsumerGroup:
             self._tasks.start(self.committer.commit_periodically(self._options.auto_commit_ms))
 
     def _join(self) -> None:
-        self._fetcher.follows_group = True
+        self._fetcher.is_assigned_by_group = True
         self.committer.member = self._member
         self._tasks.start(self._start_lookup.run())
         self._tasks.start(self._rebalancer.run())
@@ -129,7 +129,7 @@ class ConsumerGroup:
             self.committer.commit_processed(
                 self.committer.partitions
             )  # The new assignment may drop some.
-        self.committer.become_standalone()
+        self.committer.switch_to_non_member()
 
     async def subscribe(self, subscription: MemberSubscription) -> None:
         """Join the consumer group with this subscription, or replace the current subscription.
@@ -156,11 +156,11 @@ class ConsumerGroup:
         member stays until its session expires, which suits a static member that will return.
         """
         if finished:
-            self.progress.mark_done_on_close()
+            self.progress.mark_processed_on_close()
         try:
-            if not self._is_broken:
+            if not self._has_task_crashed:
                 async with asyncio.timeout(None) as self._shutdown_timeout:
-                    await self._release_and_leave(leave=leave)
+                    await self._release_partitions_and_leave(leave=leave)
         except TimeoutError:
             pass  # A task has died, so the shutdown cannot finish.
         finally:
@@ -172,7 +172,7 @@ class ConsumerGroup:
             for raised in self._rebalancer.callback_errors:
                 LOG.error("callback_failed", exc_info=raised)
 
-    async def _release_and_leave(self, *, leave: bool) -> None:
+    async def _release_partitions_and_leave(self, *, leave: bool) -> None:
         if self.is_member:
             await self._rebalancer.close()
         if (self.is_member or self.committer.is_standalone) and self._may_return_records():
@@ -189,9 +189,9 @@ class ConsumerGroup:
         The cause is a bug, or the end of the whole event loop, as after `sys.exit` in a callback.
         """
         self._fetcher.on_defect(error)
-        if not self._is_broken and self._shutdown_timeout is not None:
+        if not self._has_task_crashed and self._shutdown_timeout is not None:
             self._shutdown_timeout.reschedule(asyncio.get_running_loop().time())
-        self._is_broken = True
+        self._has_task_crashed = True
 
     # Reading.
 
@@ -235,14 +235,14 @@ class ConsumerGroup:
         self._rebalancer.unreachable_error = None
         if unreached is not None:
             raise unreached
-        if self.is_member and self._placement.unresolved_partitions:
-            self._placement.start_needed.set()
+        if self.is_member and self._start_resolver.unresolved_partitions:
+            self._start_resolver.start_lookup_needed.set()
 
     async def ensure_start_offset(self, pair: TopicPartition) -> None:
         """Find the start offset of a partition now, if it has none."""
         hold = self._member.owned_by_name.get(pair)
         if hold is not None and self._fetcher.state_of(pair) is None:
-            await self._placement.place({pair: hold.partition[0]})
+            await self._start_resolver.place({pair: hold.partition[0]})
 
     def take_back(self, record: ConsumerRecord) -> None:
         """Seek back to a record that was taken from an iterator but not processed, to read it again."""

@@ -199,7 +199,7 @@ class LocalMemberState:
             key = (grant.topic_id, grant.partition)
             known = before.get(key)
             if known is None or known.is_revoking or known.grant_epoch != grant.grant_epoch:
-                known = _owned_from_grant(grant, self.epoch)
+                known = _to_owned_partition(grant, self.epoch)
                 assigned.append(known)
             known.epoch = self.epoch
             self.owned_by_id[key] = known
@@ -267,7 +267,7 @@ class LocalMemberState:
         return "stable"
 
 
-def _owned_from_grant(grant: pb.AssignedPartition, epoch: int) -> OwnedPartition:
+def _to_owned_partition(grant: pb.AssignedPartition, epoch: int) -> OwnedPartition:
     return OwnedPartition(
         (grant.topic_id, grant.partition),
         TopicPartition(grant.topic, grant.partition),

@@ -1,7 +1,7 @@
 """A member's Membership stream, which is kept alive and reopened when the coordinator moves.
 
 One task opens streams and receives. A second task per stream sends heartbeats, acknowledgements and
-commits. A slow application delays neither. A coordinator is abandoned when its `NodeWatch` finds it
+commits. A slow application delays neither. A coordinator is abandoned when its `FrozenNodeDetector` finds it
 down, and in any case when it is silent for a third of the session, which leaves two thirds to find
 the next one. `rebalance` applies the assignments.
 
@@ -26,8 +26,8 @@ from streamlog.client.errors import (
     ConnectionLost,
     PermissionDenied,
     closed_error,
-    from_transport,
-    from_wire,
+    error_from_proto,
+    error_from_transport,
 )
 from streamlog.client.groups.commits import OffsetCommitQueue
 from streamlog.client.groups.coordinator_calls import GROUP_SERVICE, CoordinatorRouter
@@ -98,13 +98,13 @@ class MembershipStream:
         self._progress = progress
         self._fetcher = fetcher
         self._backoff = Backoff(REJOIN_MS_FIRST, REJOIN_MS_MAX, metadata.environment.random)
-        self._subscription = self._join_subscription = options.subscription
+        self._subscription = self._subscription_sent_in_join = options.subscription
         self._pending_subscription: tuple[MemberSubscription, asyncio.Future[None]] | None = None
         """A subscription that the coordinator has not accepted yet, and the future of its caller.
         """
         self._call: _MembershipCall | None = None
-        self._wake = commits.send_needed
-        self._commit_after_ms = 0.0
+        self._sender_wakeup = commits.send_needed
+        self._commit_retry_at_ms = 0.0
         self._leaving = False
         self._joined = asyncio.Event()
         self._ended = asyncio.Event()
@@ -116,7 +116,7 @@ class MembershipStream:
         """
         self._refused_since_ms: float | None = None
         self._was_member = False
-        self._slow_records = SlowRecordTracker()
+        self._slow_record_tracker = SlowRecordTracker()
 
     def start(self) -> None:
         """Join the consumer group, and stay in it in the background."""
@@ -133,7 +133,7 @@ class MembershipStream:
         self._pending_subscription = subscription, taken
         if self._call is not None:
             self._call.subscription_sequence = None
-        self._wake.set()
+        self._sender_wakeup.set()
         await taken
 
     async def leave(self, timeout_ms: float) -> bool:
@@ -149,7 +149,7 @@ class MembershipStream:
                     self._joined.clear()
                     await self._joined.wait()
                 self._leaving = True
-                self._wake.set()
+                self._sender_wakeup.set()
                 await self._ended.wait()
         except TimeoutError:
             return False
@@ -192,7 +192,7 @@ class MembershipStream:
         why = await receive_until_closed(call.stream, call.connection, pb.MemberResponse, take)
         call.has_ended = True
         self._call = None
-        self._wake.set()
+        self._sender_wakeup.set()
         call.stream.cancel()
         if isinstance(why, ConnectionLost):
             call.connection.forget_handshake()
@@ -203,16 +203,18 @@ class MembershipStream:
         connection = await self._calls.find_coordinator(self._options.group)
         call = _MembershipCall(await connection.stream(GROUP_SERVICE + "Membership"), connection)
         self._member.on_join_sent(self._clock.monotonic_ms())
-        self._join_subscription = (
+        self._subscription_sent_in_join = (
             self._subscription
             if self._pending_subscription is None
             else self._pending_subscription[0]
         )
         try:
-            await call.stream.send(self._join_request(self._join_subscription).SerializeToString())
+            await call.stream.send(
+                self._join_request(self._subscription_sent_in_join).SerializeToString()
+            )
         except TransportError as failure:
             connection.forget_handshake()
-            raise from_transport(failure, connection.address) from None
+            raise error_from_transport(failure, connection.address) from None
         call.next_heartbeat_ms = self._clock.monotonic_ms() + self._member.heartbeat_interval_ms
         self._call = call
         return call
@@ -250,11 +252,11 @@ class MembershipStream:
                 if response.heartbeat.sequence == call.subscription_sequence:
                     self._on_subscription_accepted()
                 self._fetcher.wake()  # A member that was fenced may return records again.
-                self._wake.set()
+                self._sender_wakeup.set()
             case "commit":
                 self._on_commit_response(call, response.commit)
             case "error":
-                self._on_error_response(call, from_wire(response.error))
+                self._on_error_response(call, error_from_proto(response.error))
             case None:
                 pass  # Ignore a kind of message that only newer nodes know.
 
@@ -271,12 +273,12 @@ class MembershipStream:
             self._check_timers(call)
             if (
                 self._pending_subscription is not None
-                and self._pending_subscription[0] is self._join_subscription
+                and self._pending_subscription[0] is self._subscription_sent_in_join
             ):
                 self._on_subscription_accepted()
         self._member.unacknowledged_releases.update(dict.fromkeys(change.given_up))
         self._rebalancer.changed(change)
-        self._wake.set()
+        self._sender_wakeup.set()
 
     def _on_subscription_accepted(self) -> None:
         if self._pending_subscription is not None:
@@ -300,10 +302,10 @@ class MembershipStream:
         return True
 
     def _on_commit_response(self, call: _MembershipCall, answer: pb.MemberCommitAnswer) -> None:
-        error = from_wire(answer.error) if answer.HasField("error") else None
+        error = error_from_proto(answer.error) if answer.HasField("error") else None
         if not self._commits.on_response(answer.sequence, error):
             pause_ms = max(COMMIT_RETRY_MS, 0 if error is None else error.retry_after_ms)
-            self._commit_after_ms = self._clock.monotonic_ms() + pause_ms
+            self._commit_retry_at_ms = self._clock.monotonic_ms() + pause_ms
             self._check_timers(call)
 
     def _on_error_response(self, call: _MembershipCall, error: ClientError) -> None:
@@ -313,12 +315,12 @@ class MembershipStream:
         refuses the acknowledgement of a revocation, do nothing, because a new assignment follows.
         """
         if call.subscription_sequence is not None and (
-            self._try_await_missing_topic(error) or self._fail_pending_subscription(error)
+            self._subscribe_to_missing_topic(error) or self._fail_pending_subscription(error)
         ):
             call.subscription_sequence = None
-            self._wake.set()
+            self._sender_wakeup.set()
 
-    def _try_await_missing_topic(self, error: ClientError) -> bool:
+    def _subscribe_to_missing_topic(self, error: ClientError) -> bool:
         """Return whether to wait for a missing topic, and if so subscribe to it by pattern.
 
         A topic that the member already read is always awaited, because it may be recreated while
@@ -354,11 +356,11 @@ class MembershipStream:
         self._member.is_joined = False
         if error.reason in MEMBERSHIP_LOST_REASONS:
             self._on_membership_lost(error)
-            return self._backoff.next_ms()
+            return self._backoff.next_delay_ms()
         if error.reason == Reason.INSTANCE_ID_IN_USE.name:
             return self._on_instance_id_in_use(error)
         if not error.retriable:
-            return self._on_refused(error)
+            return self._on_join_refused(error)
         self._calls.on_call_failed(self._options.group, error)
         self._refused_since_ms = None
         if joined or self._unreachable_since_ms is None:
@@ -368,7 +370,7 @@ class MembershipStream:
             self._rebalancer.unreachable(error)
         if joined and error.reason == Reason.NOT_LEADER.name:
             return 0.0  # The error named the new coordinator.
-        return max(self._backoff.next_ms(), error.retry_after_ms)
+        return max(self._backoff.next_delay_ms(), error.retry_after_ms)
 
     def _on_membership_lost(self, error: ClientError) -> None:
         LOG.warning(
@@ -390,37 +392,37 @@ class MembershipStream:
         that time, and a member that outlasts it is alive.
         """
         first = self._refused_since_ms is None
-        refused_ms = self._refused_for_ms()
+        refused_ms = self._join_refused_for_ms()
         if first:
             LOG.warning(
                 "group_instance_in_use",
                 extra={"group": self._options.group, "instance_id": self._options.instance_id},
             )
         if refused_ms > self._member.session_timeout_ms:
-            self._give_up(error)
+            self._fail_permanently(error)
             return None
-        return max(self._backoff.next_ms(), error.retry_after_ms)
+        return max(self._backoff.next_delay_ms(), error.retry_after_ms)
 
-    def _on_refused(self, error: ClientError) -> float | None:
-        if self._try_await_missing_topic(error):
+    def _on_join_refused(self, error: ClientError) -> float | None:
+        if self._subscribe_to_missing_topic(error):
             return 0.0
         # A denied change of subscription ends the stream. The next stream shows whether the old
         # subscription is still allowed.
         is_of_wanted = self._pending_subscription is not None and (
-            self._pending_subscription[0] is self._join_subscription
+            self._pending_subscription[0] is self._subscription_sent_in_join
             or isinstance(error, PermissionDenied)
         )
         if is_of_wanted and self._was_member:
             self._fail_pending_subscription(error)
             return 0.0
         is_unknown = error.reason == Reason.UNKNOWN_TOPIC.name
-        if is_unknown and self._refused_for_ms() < self._policy.unknown_topic_wait_ms:
+        if is_unknown and self._join_refused_for_ms() < self._policy.unknown_topic_wait_ms:
             # The coordinator may not know a very new topic yet.
-            return self._backoff.next_ms()
-        self._give_up(error)
+            return self._backoff.next_delay_ms()
+        self._fail_permanently(error)
         return None
 
-    def _refused_for_ms(self) -> float:
+    def _join_refused_for_ms(self) -> float:
         """Return how long the coordinator has been refusing to let this member join.
 
         The time runs from the first refusal to the start of the latest attempt.
@@ -429,7 +431,7 @@ class MembershipStream:
             self._refused_since_ms = self._clock.monotonic_ms()
         return self._attempt_started_ms - self._refused_since_ms
 
-    def _give_up(self, error: ClientError) -> None:
+    def _fail_permanently(self, error: ClientError) -> None:
         error.fatal = True
         error.retriable = False
         change = self._member.reset_membership()
@@ -444,10 +446,10 @@ class MembershipStream:
         self._check_timers(call)
         try:
             while not call.has_ended:
-                self._wake.clear()
+                self._sender_wakeup.clear()
                 for request in self._due_requests(call, self._clock.monotonic_ms()):
                     await call.stream.send(request.SerializeToString())
-                await self._wake.wait()
+                await self._sender_wakeup.wait()
         except TransportError:
             call.stream.cancel()  # `receive` says why.
         finally:
@@ -468,10 +470,10 @@ class MembershipStream:
         if self._member.is_coordinator_silent(now_ms):
             call.stream.cancel()
             return
-        self._wake.set()
+        self._sender_wakeup.set()
         due_ms = (
             call.next_heartbeat_ms,
-            self._commit_after_ms,
+            self._commit_retry_at_ms,
             now_ms + self._member.heartbeat_interval_ms,
         )
         # A timer that fires a little early must not make this spin.
@@ -494,7 +496,7 @@ class MembershipStream:
             call.subscription_sequence = due[-1].heartbeat.sequence
         elif now_ms >= call.next_heartbeat_ms:
             due.append(self._heartbeat_request(call, now_ms))
-        if now_ms >= self._commit_after_ms and not member.is_fenced(now_ms):
+        if now_ms >= self._commit_retry_at_ms and not member.is_fenced(now_ms):
             commit = self._commits.next()
             if commit is not None:
                 due.append(
@@ -535,6 +537,6 @@ class MembershipStream:
                 member_epoch=epoch,
                 assigned_count=count,
                 handled_count=self._progress.handled_count(),
-                held=self._slow_records.next(holder, self._member.owned_by_name),
+                held=self._slow_record_tracker.next(holder, self._member.owned_by_name),
             )
         )

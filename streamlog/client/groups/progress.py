@@ -69,42 +69,42 @@ class ConsumerProgress:
     def __init__(self, source: RecordSource, is_open: Callable[[], bool]) -> None:
         """Track the records that `source` returns. It returns none while `is_open` gives False."""
         self._source = source
-        self._is_open = is_open
+        self._may_return_records = is_open
         self._by_partition: dict[TopicPartition, _ProgressSinceSeek] = {}
-        self._in_process: dict[TopicPartition, None] = {}
+        self._partitions_in_process: dict[TopicPartition, None] = {}
         """The partitions that were read or moved since the application last asked for records."""
-        self._moved: dict[TopicPartition, None] = {}
+        self._repositioned_partitions: dict[TopicPartition, None] = {}
         """The partitions whose position was moved since the application last asked for records."""
-        self._lost_in_process: dict[TopicPartition, None] = {}
+        self._lost_while_processing: dict[TopicPartition, None] = {}
         self._read_partitions: dict[TopicPartition, None] = {}
-        self._read_before_loss: dict[TopicPartition, None] = {}
-        self._not_in_transaction: dict[TopicPartition, int] = {}
+        self._partitions_read_before_loss: dict[TopicPartition, None] = {}
+        self._reads_awaiting_transaction: dict[TopicPartition, int] = {}
         """The partitions with returned records that no transaction has committed.
 
         Each value is the number of the read call that last returned records of the partition.
         """
-        self.dropped_uncommitted: TopicPartition | None = None
+        self.partition_lost_uncommitted: TopicPartition | None = None
         """A partition that was dropped while it had returned but uncommitted records, if any ever was."""
         self._reading_task: asyncio.Task[Any] | None = None
         self._read_count = 0
         self._last_activity: tuple[int, int] = (0, 0)
         self._activity_count = 0
         self._waiting_readers = 0
-        self.advanced = asyncio.Event()
+        self.records_finished = asyncio.Event()
         """An event that is set when the application may have finished its current records."""
 
     # The `DeliveryGate` interface, which `RecordSource` calls.
 
     def is_open(self) -> bool:
         """Return whether the consumer may return records to the application now."""
-        return self._is_open()
+        return self._may_return_records()
 
     def on_records_returned(self, pair: TopicPartition) -> None:
         """Note that the application has received records of this partition, or an iterator over them."""
-        self._in_process[pair] = self._read_partitions[pair] = None
-        self._not_in_transaction[pair] = self._read_count
-        if self._read_before_loss:
-            self._read_before_loss.pop(pair, None)
+        self._partitions_in_process[pair] = self._read_partitions[pair] = None
+        self._reads_awaiting_transaction[pair] = self._read_count
+        if self._partitions_read_before_loss:
+            self._partitions_read_before_loss.pop(pair, None)
 
     def on_iteration_ended(self, pair: TopicPartition, in_hand_from: int) -> None:
         """Mark a batch's records before `in_hand_from` as processed, when the iteration over it ends.
@@ -112,7 +112,11 @@ class ConsumerProgress:
         `in_hand_from` is the offset of the last record that the application took.
         """
         run = self._by_partition.get(pair)
-        if run is not None and pair in self._in_process and not self._is_progress_declared(pair):
+        if (
+            run is not None
+            and pair in self._partitions_in_process
+            and not self._is_committed_since_last_read(pair)
+        ):
             run.done_offset = in_hand_from
 
     # Events from the consumer.
@@ -124,8 +128,8 @@ class ConsumerProgress:
         the application asks for more records.
         """
         run = self._by_partition.get(pair)
-        if run is not None and pair in self._in_process:
-            self._moved[pair] = None
+        if run is not None and pair in self._partitions_in_process:
+            self._repositioned_partitions[pair] = None
             return
         if run is not None:
             committed = run.committed
@@ -136,33 +140,38 @@ class ConsumerProgress:
     def on_seek(self, pair: TopicPartition) -> None:
         """Note that a partition's position was moved. Commits reflect that after the next read."""
         if pair in self._by_partition:
-            self._in_process[pair] = self._moved[pair] = None
-        self._read_before_loss.pop(pair, None)
+            self._partitions_in_process[pair] = self._repositioned_partitions[pair] = None
+        self._partitions_read_before_loss.pop(pair, None)
 
     def drop_partition(self, pair: TopicPartition) -> None:
         """Stop tracking a partition. Call this while its position is still known."""
         if self.has_records_in_process(pair):
-            self._lost_in_process[pair] = None
+            self._lost_while_processing[pair] = None
         if self.has_uncommitted_reads(pair):
-            self.dropped_uncommitted = pair
-        for kept in (self._by_partition, self._in_process, self._moved, self._not_in_transaction):
+            self.partition_lost_uncommitted = pair
+        for kept in (
+            self._by_partition,
+            self._partitions_in_process,
+            self._repositioned_partitions,
+            self._reads_awaiting_transaction,
+        ):
             kept.pop(pair, None)
         if pair in self._read_partitions:
             del self._read_partitions[pair]
-            if len(self._read_before_loss) >= READ_BEFORE_LOSS_MAX:
-                del self._read_before_loss[next(iter(self._read_before_loss))]
-            self._read_before_loss[pair] = None
+            if len(self._partitions_read_before_loss) >= READ_BEFORE_LOSS_MAX:
+                del self._partitions_read_before_loss[next(iter(self._partitions_read_before_loss))]
+            self._partitions_read_before_loss[pair] = None
 
     def on_read_requested(self) -> None:
         """Mark the records returned so far as processed, because the application asks for more."""
         self._read_count += 1
         self._reading_task = asyncio.current_task()
-        self._lost_in_process.clear()
-        if self._in_process:
-            self._mark_done(self._in_process)
-            self.advanced.set()
+        self._lost_while_processing.clear()
+        if self._partitions_in_process:
+            self._mark_processed(self._partitions_in_process)
+            self.records_finished.set()
 
-    def mark_done_on_close(self) -> None:
+    def mark_processed_on_close(self) -> None:
         """Mark the records returned so far as processed, because the application closes the consumer.
 
         Nothing is marked if another task read the records and is still running. A partition is also left
@@ -170,23 +179,27 @@ class ConsumerProgress:
         """
         asking = self._reading_task
         if asking is None or asking.done() or asking is asyncio.current_task():
-            self._mark_done(
-                [pair for pair in self._in_process if not self._is_progress_declared(pair)]
+            self._mark_processed(
+                [
+                    pair
+                    for pair in self._partitions_in_process
+                    if not self._is_committed_since_last_read(pair)
+                ]
             )
 
-    def _mark_done(self, pairs: Iterable[TopicPartition]) -> None:
+    def _mark_processed(self, pairs: Iterable[TopicPartition]) -> None:
         for pair in pairs:
             position = self._source.position_of(pair)
             run = self._by_partition.get(pair)
             if position is None or run is None:
                 continue
-            if pair in self._moved:
+            if pair in self._repositioned_partitions:
                 self._by_partition[pair] = _ProgressSinceSeek(position)
             else:
                 run.done_offset = position
                 run.finish_count = run.finish_count + 1
-        self._in_process.clear()
-        self._moved.clear()
+        self._partitions_in_process.clear()
+        self._repositioned_partitions.clear()
 
     def add_waiting_readers(self, more: int) -> None:
         """Add `more`, which may be negative, to the number of callers that wait for records."""
@@ -207,14 +220,16 @@ class ConsumerProgress:
 
     def has_records_in_process(self, pair: TopicPartition) -> bool:
         """Return whether the application may be working on records of this partition."""
-        return pair in self._in_process and self.done_offset(pair) != self.returned_offset(pair)
+        return pair in self._partitions_in_process and self.processed_offset(
+            pair
+        ) != self.returned_offset(pair)
 
     def has_uncommitted_reads(self, pair: TopicPartition) -> bool:
         """Return whether the application has read records of this partition that no commit covers yet."""
         run = self._by_partition.get(pair)
         return (
             run is not None
-            and pair in self._not_in_transaction
+            and pair in self._reads_awaiting_transaction
             and self.returned_offset(pair) != run.committed
         )
 
@@ -226,32 +241,32 @@ class ConsumerProgress:
         """
         found = {
             pair: range(done, handed)
-            for pair in self._in_process
-            if pair not in self._moved
-            and (done := self.done_offset(pair)) is not None
+            for pair in self._partitions_in_process
+            if pair not in self._repositioned_partitions
+            and (done := self.processed_offset(pair)) is not None
             and (handed := self.returned_offset(pair)) is not None
             and done < handed
         }
-        return found if len(found) == 1 and not self._lost_in_process else {}
+        return found if len(found) == 1 and not self._lost_while_processing else {}
 
     @property
-    def lost_in_process(self) -> list[TopicPartition]:
+    def partitions_lost_while_processing(self) -> list[TopicPartition]:
         """The partitions lost since the last read while the application was processing their records."""
-        return list(self._lost_in_process)
+        return list(self._lost_while_processing)
 
     def was_read_before_loss(self, pair: TopicPartition) -> bool:
         """Return whether the application last read this partition before the member lost the partition.
 
         If so, any offset that the application has for the partition is from the earlier assignment.
         """
-        return pair in self._read_before_loss
+        return pair in self._partitions_read_before_loss
 
-    def done_offset(self, pair: TopicPartition) -> int | None:
+    def processed_offset(self, pair: TopicPartition) -> int | None:
         """Return the offset after the last record that the application has finished."""
         run = self._by_partition.get(pair)
         if run is None:
             return None
-        if pair not in self._in_process or self._is_progress_declared(pair):
+        if pair not in self._partitions_in_process or self._is_committed_since_last_read(pair):
             return run.done_offset
         in_hand_from = self._source.last_iterated_offset(pair)
         return run.done_offset if in_hand_from is None else in_hand_from
@@ -261,12 +276,16 @@ class ConsumerProgress:
         run = self._by_partition.get(pair)
         if run is None:
             return None
-        return self._source.position_of(pair) if pair in self._in_process else run.done_offset
+        return (
+            self._source.position_of(pair)
+            if pair in self._partitions_in_process
+            else run.done_offset
+        )
 
-    def _is_progress_declared(self, pair: TopicPartition) -> bool:
+    def _is_committed_since_last_read(self, pair: TopicPartition) -> bool:
         """Return whether the application has itself committed this partition, and not read it since."""
         run = self._by_partition.get(pair)
-        if run is None or run.declared_position is None or pair in self._moved:
+        if run is None or run.declared_position is None or pair in self._repositioned_partitions:
             return False
         return run.declared_position == self._source.position_of(pair)
 
@@ -275,7 +294,7 @@ class ConsumerProgress:
     def transaction_commit_callback(self, pair: TopicPartition, offset: int) -> Callable[[], None]:
         """Return a function to call once a transaction has committed this offset."""
         run = self._by_partition.get(pair)
-        ask = self._not_in_transaction.get(pair)
+        ask = self._reads_awaiting_transaction.get(pair)
         covers = (
             offset == self.returned_offset(pair) and self._source.last_iterated_offset(pair) is None
         )
@@ -284,8 +303,8 @@ class ConsumerProgress:
             if run is not None:
                 run.committed = offset
             # The position may still pass aborted records, which does not make it read ahead.
-            if covers and self._not_in_transaction.get(pair) == ask:
-                self._not_in_transaction.pop(pair, None)
+            if covers and self._reads_awaiting_transaction.get(pair) == ask:
+                self._reads_awaiting_transaction.pop(pair, None)
 
         return note
 
@@ -299,7 +318,7 @@ class ConsumerProgress:
         """
         found: dict[TopicPartition, int] = {}
         for pair in pairs:
-            offset = self.returned_offset(pair) if handed else self.done_offset(pair)
+            offset = self.returned_offset(pair) if handed else self.processed_offset(pair)
             if offset is None:
                 continue
             run = self._by_partition[pair]
@@ -328,7 +347,9 @@ class ConsumerProgress:
         if run is None:
             return None
         run.commits_in_flight += 1
-        run.pending_offset_max = max(run.pending_offset_max, offset, self.done_offset(pair) or 0)
+        run.pending_offset_max = max(
+            run.pending_offset_max, offset, self.processed_offset(pair) or 0
+        )
         return SentOffset(run, offset, run.finish_count, self.returned_offset(pair), by_application)
 
     def on_commit_ended(
@@ -358,6 +379,6 @@ class ConsumerProgress:
             return  # The application has read on meanwhile.
         run.done_offset = min(sent.offset, handed)
         run.declared_position = handed
-        self._moved.pop(pair, None)
-        if pair in self._in_process:
-            self.advanced.set()
+        self._repositioned_partitions.pop(pair, None)
+        if pair in self._partitions_in_process:
+            self.records_finished.set()

@@ -80,15 +80,15 @@ class Rebalancer:
     ) -> None:
         self._options = options
         self._member = member
-        self._placement = placement
+        self._start_resolver = placement
         self._source = source
         self._progress = progress
         self._commits = commits
         self._committer = committing
         self._clock = clock
-        self._lost_to_announce: list[TopicPartition] = []
-        self._assigned_to_announce: dict[PartitionId, OwnedPartition] = {}
-        self._wake = progress.advanced  # Revocations also wait for this event.
+        self._pending_on_lost: list[TopicPartition] = []
+        self._pending_on_assigned: dict[PartitionId, OwnedPartition] = {}
+        self._wake = progress.records_finished  # Revocations also wait for this event.
         self._step_lock = asyncio.Lock()
         self._task: asyncio.Task[Any] | None = None
         self._closing = False
@@ -108,9 +108,9 @@ class Rebalancer:
         for hold in change.revoking:
             self._stop_reading(hold)
         for hold in change.assigned:
-            self._assigned_to_announce[hold.partition] = hold
+            self._pending_on_assigned[hold.partition] = hold
         self._wake.set()
-        self._placement.fetcher.wake()
+        self._start_resolver.fetcher.wake()
 
     def on_member_refused(self, error: ClientError) -> None:
         """Make every read raise `error`, because the coordinator has refused the member for good."""
@@ -133,14 +133,14 @@ class Rebalancer:
     def _interrupt_reader(self) -> None:
         """Interrupt the application's record iterator or its wait, so that it sees a queued error."""
         self._source.end_iteration()
-        self._placement.fetcher.wake()
+        self._start_resolver.fetcher.wake()
 
     def _report_lost(self, holds: Sequence[OwnedPartition]) -> None:
         """Notify the listener of lost partitions at once, and queue the application's callback.
 
         A slow callback must not let the listener start work on a lost partition.
         """
-        self._lost_to_announce += [hold.topic_partition for hold in holds if hold.is_announced]
+        self._pending_on_lost += [hold.topic_partition for hold in holds if hold.is_announced]
         if self.listener is not None and holds:
             self.listener.lost(_topic_partitions(holds))
 
@@ -179,13 +179,13 @@ class Rebalancer:
 
         Return False if there was nothing to do.
         """
-        if self._lost_to_announce:
+        if self._pending_on_lost:
             await self._notify_lost()
             return True
-        if self._assigned_to_announce:
+        if self._pending_on_assigned:
             await self._start_assigned_partitions()
             return True
-        ready = self._ready_to_revoke()
+        ready = self._partitions_ready_to_revoke()
         if ready:
             await self._revoke(ready)
         return bool(ready)
@@ -206,8 +206,8 @@ class Rebalancer:
             pass
 
     async def _notify_lost(self) -> None:
-        lost = self._lost_to_announce
-        self._lost_to_announce = []
+        lost = self._pending_on_lost
+        self._pending_on_lost = []
         await self._run_callback(self._options.on_lost, lost)
 
     async def _notify_revoked(
@@ -219,23 +219,23 @@ class Rebalancer:
 
     async def _start_assigned_partitions(self) -> None:
         """Call `on_assigned` for new partitions before reading them, so that the callback can seek."""
-        new = self._assigned_to_announce
-        self._assigned_to_announce = {}
+        new = self._pending_on_assigned
+        self._pending_on_assigned = {}
         holds = [hold for hold in new.values() if self._member.has(hold) and not hold.is_revoking]
         for hold in holds:
             hold.is_announced = True
-            self._placement.add_held(
+            self._start_resolver.add_paused_partition(
                 hold.topic_partition, "earliest" if hold.from_start else hold.committed
             )
         await self._run_callback(self._options.on_assigned, _topic_partitions(holds))
         for hold in holds:
             if self._member.has(hold) and not hold.is_revoking:
                 try:
-                    self._placement.release(hold.topic_partition)
+                    self._start_resolver.release(hold.topic_partition)
                 except PositionUnknown as error:
                     self._report_error(error)
 
-    def _ready_to_revoke(self) -> list[OwnedPartition]:
+    def _partitions_ready_to_revoke(self) -> list[OwnedPartition]:
         """Return the revoked partitions that can be given up now.
 
         A partition waits while the application is processing its records, but only until its deadline.
@@ -277,15 +277,15 @@ class Rebalancer:
     def _stop_reading(self, hold: OwnedPartition) -> None:
         """Stop returning records of a partition, but keep its progress."""
         self._source.end_iteration()
-        self._placement.hold(hold.topic_partition)
+        self._start_resolver.hold(hold.topic_partition)
 
     def _drop_partition(self, hold: OwnedPartition) -> None:
-        self._assigned_to_announce.pop(hold.partition, None)
+        self._pending_on_assigned.pop(hold.partition, None)
         if not hold.is_announced:
             return
         self._source.end_iteration()
-        self._source.drop_leftovers(hold.topic_partition)
-        self._placement.remove(hold.topic_partition)
+        self._source.drop_unreturned_records(hold.topic_partition)
+        self._start_resolver.remove(hold.topic_partition)
 
     # Callbacks.
 

@@ -31,7 +31,7 @@ class MemberStartLookup:
         metadata: ClusterMetadata,
         member: LocalMemberState,
     ) -> None:
-        self._placement = placement
+        self._start_resolver = placement
         self._metadata = metadata
         self._member = member
         self._backoff = Backoff(RETRY_MS_FIRST, RETRY_MS_MAX, metadata.environment.random)
@@ -39,30 +39,30 @@ class MemberStartLookup:
     async def run(self) -> None:
         """Look up start offsets whenever partitions need them, until cancelled."""
         while True:
-            await self._placement.start_needed.wait()
-            self._placement.start_needed.clear()
+            await self._start_resolver.start_lookup_needed.wait()
+            self._start_resolver.start_lookup_needed.clear()
             self._backoff.reset()
-            while by_topic := self._unresolved_by_topic():
-                await asyncio.gather(*map(self._resolve_topic, by_topic.values()))
-                if self._placement.unresolved_partitions:
-                    await asyncio.sleep(self._backoff.next_ms() / 1_000)
+            while by_topic := self._partitions_without_start():
+                await asyncio.gather(*map(self._resolve_starts_of_topic, by_topic.values()))
+                if self._start_resolver.unresolved_partitions:
+                    await asyncio.sleep(self._backoff.next_delay_ms() / 1_000)
 
-    def _unresolved_by_topic(self) -> dict[str, dict[TopicPartition, int]]:
+    def _partitions_without_start(self) -> dict[str, dict[TopicPartition, int]]:
         """Return the partitions without a start offset, with their topic ids, grouped by topic."""
         by_topic: dict[str, dict[TopicPartition, int]] = {}
-        for pair in self._placement.unresolved_partitions:
+        for pair in self._start_resolver.unresolved_partitions:
             hold = self._member.owned_by_name.get(pair)
             if hold is not None:
                 by_topic.setdefault(pair.topic, {})[pair] = hold.partition[0]
         return by_topic
 
-    async def _resolve_topic(self, topic_ids: Mapping[TopicPartition, int]) -> None:
+    async def _resolve_starts_of_topic(self, topic_ids: Mapping[TopicPartition, int]) -> None:
         name = next(iter(topic_ids)).topic
         try:
             known = await self._metadata.topic(name)
             if known.topic_id not in topic_ids.values():
                 await self._metadata.refresh()  # The topic was recreated.
-            await self._placement.place(topic_ids)
+            await self._start_resolver.place(topic_ids)
         except ValueError:
             pass  # The nodes that were asked do not know all of its partitions yet.
         except TopicUnknown:
@@ -70,5 +70,5 @@ class MemberStartLookup:
         except ClientError as error:
             if not error.retriable:
                 for pair in topic_ids:
-                    self._placement.hold(pair)
-                self._placement.fetcher.report_error(error)
+                    self._start_resolver.hold(pair)
+                self._start_resolver.fetcher.report_error(error)

@@ -37,7 +37,7 @@ from streamlog.client.errors import ClientClosed, ClientError, WrongUse
 from streamlog.client.groups.member import SessionLease
 from streamlog.client.groups.rebalance import RebalanceListener
 from streamlog.client.groups.worker_dead_letters import WorkerDeadLetterWriter
-from streamlog.client.groups.worker_lanes import KeyLanes
+from streamlog.client.groups.worker_lanes import KeyOrderedQueue
 from streamlog.client.groups.worker_progress import PartitionProgress, TrackedRecord
 from streamlog.client.log import LOG
 from streamlog.client.produce.producer import Producer
@@ -109,7 +109,7 @@ class WorkerConsumer(Protocol):
 
 
 @dataclass(slots=True, eq=False)
-class _PartitionState:
+class _WorkerPartition:
     """The worker's state for one partition, for as long as the member owns it."""
 
     pair: TopicPartition
@@ -124,10 +124,10 @@ class _PartitionState:
 
 
 @dataclass(slots=True, eq=False)
-class _Job:
+class _RecordJob:
     """A record that a `Worker` has read, and that waits for the handler or is being handled."""
 
-    partition: _PartitionState
+    partition: _WorkerPartition
     record: ConsumerRecord
     tracked: TrackedRecord
     stored: ConsumerRecord | None = None
@@ -219,21 +219,23 @@ class Worker:
         self._consumer = consumer
         self._handler = handler
         if getattr(consumer, "_tracing", None) is not None:
-            self._handler = partial(_handle_traced, consumer, handler)
+            self._handler = partial(_call_handler_in_span, consumer, handler)
         self._concurrency = concurrency
         self._max_in_flight = max_in_flight
-        self._key_of = key
+        self._key_function = key
         self._on_error = None if on_error == "stop" else on_error
-        self._commit_ms = commit_ms
-        self._dead_letters: WorkerDeadLetterWriter | None = None
+        self._commit_interval_ms = commit_ms
+        self._dead_letter_writer: WorkerDeadLetterWriter | None = None
         if dead_letter_topic is not None:
             topic = topic_name(dead_letter_topic)
-            self._dead_letters = WorkerDeadLetterWriter(topic, producer, consumer.new_producer)
+            self._dead_letter_writer = WorkerDeadLetterWriter(
+                topic, producer, consumer.new_producer
+            )
             max_attempts = max_attempts or DEAD_LETTER_ATTEMPTS
         self._max_attempts = max_attempts
-        self._lanes: KeyLanes[_Job] = KeyLanes()
-        self._partitions: dict[TopicPartition, _PartitionState] = {}
-        self._advanced_partitions: dict[TopicPartition, _PartitionState] = {}
+        self._records_by_key: KeyOrderedQueue[_RecordJob] = KeyOrderedQueue()
+        self._partitions: dict[TopicPartition, _WorkerPartition] = {}
+        self._partitions_to_commit: dict[TopicPartition, _WorkerPartition] = {}
         """The partitions whose new offset has not been sent in a commit yet."""
         self._unfinished_count = 0
         """The number of records that are waiting or being handled."""
@@ -241,7 +243,7 @@ class Worker:
         """The number of tasks that are handling records."""
         self._tasks = Tasks(self._fail)
         self._changed = asyncio.Event()
-        self._started = self._ending = False
+        self._started = self._is_stopping = False
         self._failure: BaseException | None = None
 
     @property
@@ -269,10 +271,10 @@ class Worker:
             await self._run_with_dead_letters()
 
     async def _run_with_dead_letters(self) -> None:
-        if self._dead_letters is None:
+        if self._dead_letter_writer is None:
             await self._run()
             return
-        async with self._dead_letters:
+        async with self._dead_letter_writer:
             self._consumer.hand_out_as_stored(True)
             try:
                 await self._run()
@@ -285,7 +287,7 @@ class Worker:
         reading.start(self._read_loop())
         reading.start(self._commit_regularly())
         try:
-            await self._wait_until(lambda: self._ending)
+            await self._wait_until(lambda: self._is_stopping)
             await reading.close()
             await self._wait_until(lambda: self._active_task_count == 0)
             await self._commit_and_rewind()
@@ -298,7 +300,7 @@ class Worker:
                     await self._commit_and_rewind()
             raise
         finally:
-            self._ending = True
+            self._is_stopping = True
             await reading.close()
             await self._tasks.close()
             self._consumer.listen(None)
@@ -307,7 +309,7 @@ class Worker:
 
     def stop(self) -> None:
         """Start no more handlers, and end `run` when the running ones have finished."""
-        self._ending = True
+        self._is_stopping = True
         self._stop_partitions(self._partitions.values())
 
     # Listener.
@@ -339,7 +341,7 @@ class Worker:
         """
         shares = [self._partitions.pop(pair) for pair in partitions if pair in self._partitions]
         for share in shares:
-            self._advanced_partitions.pop(share.pair, None)
+            self._partitions_to_commit.pop(share.pair, None)
         self._stop_partitions(shares)
 
     def unfinished(self) -> dict[TopicPartition, range]:
@@ -352,11 +354,11 @@ class Worker:
         firsts = ((pair, share.progress.held) for pair, share in self._partitions.items())
         return {pair: range(first, first + 1) for pair, first in firsts if first is not None}
 
-    def _stop_partitions(self, shares: Iterable[_PartitionState]) -> None:
+    def _stop_partitions(self, shares: Iterable[_WorkerPartition]) -> None:
         """Start no more handlers for these partitions, and drop their queued records."""
         for share in shares:
             share.leaving.set()
-        self._unfinished_count -= self._lanes.drop_matching(
+        self._unfinished_count -= self._records_by_key.drop_matching(
             lambda job: job.partition.leaving.is_set()
         )
         self._changed.set()
@@ -379,7 +381,9 @@ class Worker:
                     for job in self._create_jobs(pair, records)
                 ]
                 lane_of = (
-                    self._lane_of if self._dead_letters is None else self._deserialize_and_get_lane
+                    self._ordering_key_of
+                    if self._dead_letter_writer is None
+                    else self._deserialize_and_get_ordering_key
                 )
                 self._enqueue_jobs([(lane_of(job), job) for job in jobs])
         except ClientClosed:
@@ -387,30 +391,36 @@ class Worker:
         except BaseException as raised:
             self._fail_unless_cancelled(raised)
 
-    def _create_jobs(self, pair: TopicPartition, records: Sequence[ConsumerRecord]) -> list[_Job]:
+    def _create_jobs(
+        self, pair: TopicPartition, records: Sequence[ConsumerRecord]
+    ) -> list[_RecordJob]:
         share = self._partitions.get(pair)
         if share is None or records[0].offset < share.progress.next_offset:
             # The partition is newly assigned, or its position was moved back.
             if share is not None:
                 self.lost([pair])
-            share = self._partitions[pair] = _PartitionState(pair)
-        jobs = [_Job(share, record, share.progress.track(record.offset)) for record in records]
-        if self._ending or share.leaving.is_set():
+            share = self._partitions[pair] = _WorkerPartition(pair)
+        jobs = [
+            _RecordJob(share, record, share.progress.track(record.offset)) for record in records
+        ]
+        if self._is_stopping or share.leaving.is_set():
             return []  # The next reader starts at these records.
-        if share.progress.window_size >= self._max_in_flight and not share.is_paused:
+        if share.progress.tracked_record_count >= self._max_in_flight and not share.is_paused:
             share.is_paused = True
             self._consumer.pause(pair)
         return jobs
 
-    def _enqueue_jobs(self, jobs: Sequence[tuple[Hashable | None, _Job]]) -> None:
+    def _enqueue_jobs(self, jobs: Sequence[tuple[Hashable | None, _RecordJob]]) -> None:
         for lane, job in jobs:
-            self._lanes.add(lane, job)
+            self._records_by_key.add(lane, job)
         self._unfinished_count += len(jobs)
-        for _ in range(min(self._concurrency - self._active_task_count, self._lanes.ready)):
+        for _ in range(
+            min(self._concurrency - self._active_task_count, self._records_by_key.ready)
+        ):
             self._active_task_count += 1
             self._tasks.start(self._handle_ready_records())
 
-    def _deserialize_and_get_lane(self, job: _Job) -> Hashable | None:
+    def _deserialize_and_get_ordering_key(self, job: _RecordJob) -> Hashable | None:
         """Deserialize a job's record, and return the key that orders it among the other records.
 
         If the deserializer or the key function fails, keep the error in the job and return None. The
@@ -419,16 +429,16 @@ class Worker:
         job.stored = job.record
         try:
             job.record = self._consumer.deserialize(job.record)
-            return self._lane_of(job)
+            return self._ordering_key_of(job)
         except WrongUse:
             raise
         except Exception as error:
             job.failure = error
             return None
 
-    def _lane_of(self, job: _Job) -> Hashable | None:
+    def _ordering_key_of(self, job: _RecordJob) -> Hashable | None:
         record = job.record
-        key = record.key if self._key_of is None else self._key_of(record)
+        key = record.key if self._key_function is None else self._key_function(record)
         if key is None:
             return None
         try:
@@ -445,7 +455,7 @@ class Worker:
     async def _handle_ready_records(self) -> None:
         """Run the handler on one queued record after another, until no record is free to start."""
         try:
-            while (turn := self._lanes.next()) is not None:
+            while (turn := self._records_by_key.next()) is not None:
                 key, job = turn
                 share = job.partition
                 share.running += 1
@@ -454,7 +464,7 @@ class Worker:
                 finally:
                     share.running -= 1
                     self._unfinished_count -= 1
-                    self._lanes.release(key)
+                    self._records_by_key.release(key)
                     self._changed.set()
                 if is_done:
                     self._on_record_done(share, job.tracked)
@@ -466,7 +476,7 @@ class Worker:
             self._active_task_count -= 1
             self._changed.set()
 
-    async def _wait_for_valid_session(self, share: _PartitionState) -> bool:
+    async def _wait_for_valid_session(self, share: _WorkerPartition) -> bool:
         """Wait until the member's session is confirmed, before a handler starts on a record.
 
         Return False if the partition is given up first. The wait matters after this process was
@@ -478,7 +488,7 @@ class Worker:
                 return False
         return True
 
-    async def _handle(self, job: _Job) -> bool:
+    async def _handle(self, job: _RecordJob) -> bool:
         """Run the handler with retries. Return whether the record is done.
 
         A record is done when it was handled, skipped, or stored as a dead letter.
@@ -524,24 +534,26 @@ class Worker:
         if action not in ERROR_ACTIONS:
             raise ValueError(f"on_error returned {action!r}; allowed are {ERROR_ACTIONS}")
         if action == "retry" and self._max_attempts is not None and attempts >= self._max_attempts:
-            return "stop" if self._dead_letters is None else "dead_letter"
-        if action == "dead_letter" and self._dead_letters is None:
+            return "stop" if self._dead_letter_writer is None else "dead_letter"
+        if action == "dead_letter" and self._dead_letter_writer is None:
             raise ValueError("on_error returned 'dead_letter'; give the worker a dead_letter_topic")
         return action
 
-    async def _store_dead_letter(self, job: _Job, attempts: int, error: Exception) -> bool:
+    async def _store_dead_letter(self, job: _RecordJob, attempts: int, error: Exception) -> bool:
         """Store the record as a dead letter, and return whether that succeeded."""
-        assert self._dead_letters is not None
+        assert self._dead_letter_writer is not None
         pause = partial(_wait_for_event, job.partition.leaving)
-        return await self._dead_letters.store(job.stored or job.record, attempts, error, pause)
+        return await self._dead_letter_writer.store(
+            job.stored or job.record, attempts, error, pause
+        )
 
-    def _on_record_done(self, share: _PartitionState, taken: TrackedRecord) -> None:
+    def _on_record_done(self, share: _WorkerPartition, taken: TrackedRecord) -> None:
         if share.progress.mark_done(taken) and self._partitions.get(share.pair) is share:
-            self._advanced_partitions[share.pair] = share
+            self._partitions_to_commit[share.pair] = share
         if (
             share.is_paused
             and not share.leaving.is_set()
-            and 2 * share.progress.window_size <= self._max_in_flight
+            and 2 * share.progress.tracked_record_count <= self._max_in_flight
         ):
             share.is_paused = False
             self._consumer.resume(share.pair)
@@ -550,9 +562,9 @@ class Worker:
 
     async def _commit_regularly(self) -> None:
         while True:
-            await asyncio.sleep(self._commit_ms / 1_000)
-            moved = self._advanced_partitions
-            self._advanced_partitions = {}
+            await asyncio.sleep(self._commit_interval_ms / 1_000)
+            moved = self._partitions_to_commit
+            self._partitions_to_commit = {}
             offsets = _uncommitted_offsets(moved.values())
             if not offsets:
                 continue
@@ -563,11 +575,11 @@ class Worker:
                 return
             except ClientError as error:  # Too many commits are pending, so retry with the next.
                 _log_commit_failure(error)
-                self._advanced_partitions = moved | self._advanced_partitions
+                self._partitions_to_commit = moved | self._partitions_to_commit
 
     def _commit_callback(
         self,
-        shares: Mapping[TopicPartition, _PartitionState],
+        shares: Mapping[TopicPartition, _WorkerPartition],
         offsets: Mapping[tuple[str, int], int],
     ) -> Callable[[ClientError | None, Any], None]:
         """Return a callback that records the outcome of committing these offsets.
@@ -583,7 +595,7 @@ class Worker:
                 if error is None:
                     share.committed = max(share.committed or 0, offset)
                 elif self._partitions.get(share.pair) is share:
-                    self._advanced_partitions[share.pair] = share
+                    self._partitions_to_commit[share.pair] = share
 
         return committed
 
@@ -592,7 +604,7 @@ class Worker:
         shares = list(self._partitions.values())
         try:
             for share in shares:
-                resume_at = share.progress.resume_at
+                resume_at = share.progress.resume_offset
                 if resume_at is not None and self._partitions.get(share.pair) is share:
                     await self._consumer.seek(share.pair, resume_at)
             offsets = _uncommitted_offsets(self._partitions.values())
@@ -631,13 +643,13 @@ class Worker:
             await self._changed.wait()
 
 
-async def _handle_traced(consumer: Any, handler: Handler, record: ConsumerRecord) -> None:
+async def _call_handler_in_span(consumer: Any, handler: Handler, record: ConsumerRecord) -> None:
     with consumer.traced(record):
         if (waits := handler(record)) is not None:
             await waits
 
 
-def _uncommitted_offsets(shares: Iterable[_PartitionState]) -> dict[tuple[str, int], int]:
+def _uncommitted_offsets(shares: Iterable[_WorkerPartition]) -> dict[tuple[str, int], int]:
     """Return how far each partition is processed, unless that offset is known to be committed."""
     return {
         share.pair: position

@@ -17,35 +17,35 @@ from typing import Generic, TypeVar
 WorkT = TypeVar("WorkT")
 
 
-class KeyLanes(Generic[WorkT]):
+class KeyOrderedQueue(Generic[WorkT]):
     """Queues a worker's records so that only one record of each key is handled at a time, in order."""
 
     def __init__(self) -> None:
-        self._ready: deque[tuple[Hashable, WorkT]] = deque()
+        self._ready_records: deque[tuple[Hashable, WorkT]] = deque()
         self._waiting: dict[Hashable, deque[WorkT]] = {}
         """For each key with a running or ready record, the records that wait behind it."""
-        self._queued = 0
+        self._queued_count = 0
 
     @property
     def queued_count(self) -> int:
         """The number of records that wait for a free handler or behind their key."""
-        return self._queued
+        return self._queued_count
 
     @property
     def ready(self) -> int:
         """The number of queued records that may start now."""
-        return len(self._ready)
+        return len(self._ready_records)
 
     def add(self, key: Hashable | None, work: WorkT) -> None:
         """Queue a record behind those with its key. With the key None, it is ready at once."""
-        self._queued += 1
+        self._queued_count += 1
         if key is None:
-            self._ready.append((None, work))
+            self._ready_records.append((None, work))
             return
         lane = self._waiting.get(key)
         if lane is None:
             self._waiting[key] = deque()
-            self._ready.append((key, work))
+            self._ready_records.append((key, work))
         else:
             lane.append(work)
 
@@ -54,10 +54,10 @@ class KeyLanes(Generic[WorkT]):
 
         The caller must call `release` with the key when the handler has ended.
         """
-        if not self._ready:
+        if not self._ready_records:
             return None
-        self._queued -= 1
-        return self._ready.popleft()
+        self._queued_count -= 1
+        return self._ready_records.popleft()
 
     def release(self, key: Hashable | None) -> None:
         """Note that the handler has finished a record of this key, so the key's next record may start."""
@@ -65,7 +65,7 @@ class KeyLanes(Generic[WorkT]):
             return
         lane = self._waiting[key]
         if lane:
-            self._ready.append((key, lane.popleft()))
+            self._ready_records.append((key, lane.popleft()))
         else:
             del self._waiting[key]
 
@@ -74,17 +74,17 @@ class KeyLanes(Generic[WorkT]):
 
         Records that are being handled are not affected.
         """
-        before = self._queued
-        self._queued = 0
+        before = self._queued_count
+        self._queued_count = 0
         for key, lane in self._waiting.items():
             self._waiting[key] = kept = deque(work for work in lane if not unwanted(work))
-            self._queued += len(kept)
-        ready = self._ready
-        self._ready = deque()
+            self._queued_count += len(kept)
+        ready = self._ready_records
+        self._ready_records = deque()
         for key, work in ready:
             if unwanted(work):
                 self.release(key)  # The next record of its key becomes ready.
             else:
-                self._ready.append((key, work))
-                self._queued += 1
-        return before - self._queued
+                self._ready_records.append((key, work))
+                self._queued_count += 1
+        return before - self._queued_count

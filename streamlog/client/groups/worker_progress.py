@@ -27,38 +27,42 @@ class PartitionProgress:
     """Tracks which of a partition's records a worker has finished, to find the offset to commit.
 
     It keeps one small object for each record from the oldest unfinished one on. The caller limits their
-    number by watching `window_size`.
+    number by watching `tracked_record_count`.
     """
 
     def __init__(self) -> None:
-        self._window: deque[TrackedRecord] = deque()
+        self._tracked_records: deque[TrackedRecord] = deque()
         self._next_offset = 0
-        self._position: int | None = None
+        self._committable_offset: int | None = None
 
     @property
     def position(self) -> int | None:
         """The offset below which every record is done, or None if there is nothing to commit yet."""
-        return self._position
+        return self._committable_offset
 
     @property
-    def resume_at(self) -> int | None:
+    def resume_offset(self) -> int | None:
         """The offset at which a later reader must continue: the first record that is not finished.
 
         If all records are finished, it equals `position`.
         """
-        if self._window:
-            return self._window[0].offset
-        return self._position
+        if self._tracked_records:
+            return self._tracked_records[0].offset
+        return self._committable_offset
 
     @property
     def held(self) -> int | None:
         """The offset of the oldest unfinished record, or None if no handler has started on it."""
-        return self._window[0].offset if self._window and self._window[0].is_begun else None
+        return (
+            self._tracked_records[0].offset
+            if self._tracked_records and self._tracked_records[0].is_begun
+            else None
+        )
 
     @property
-    def window_size(self) -> int:
+    def tracked_record_count(self) -> int:
         """The number of records read from the oldest unfinished one on, including finished ones."""
-        return len(self._window)
+        return len(self._tracked_records)
 
     @property
     def next_offset(self) -> int:
@@ -69,7 +73,7 @@ class PartitionProgress:
         """Register the next record. Its offset must be at least `next_offset`."""
         assert offset >= self._next_offset, (offset, self._next_offset)
         taken = TrackedRecord(offset)
-        self._window.append(taken)
+        self._tracked_records.append(taken)
         self._next_offset = offset + 1
         return taken
 
@@ -80,9 +84,9 @@ class PartitionProgress:
         """
         assert not taken.is_done
         taken.is_done = True
-        window = self._window
+        window = self._tracked_records
         moved = False
         while window and window[0].is_done:
-            self._position = window.popleft().offset + 1
+            self._committable_offset = window.popleft().offset + 1
             moved = True
         return moved

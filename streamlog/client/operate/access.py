@@ -11,10 +11,10 @@ from streamlog.client.arguments import (
     check_text,
     checked_expiry_ms,
     checked_list,
-    checked_texts,
+    checked_string_list,
 )
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
-from streamlog.client.connections.connection import all_pages
+from streamlog.client.connections.connection import fetch_all_pages
 from streamlog.client.operate.views import dataclass_from_proto
 from streamlog.client.security import checked_password
 from streamlog.model.access import access_mapping as mapping
@@ -90,7 +90,7 @@ class Identity:
     authentication: str
 
 
-class AccessOperations:
+class AccessControlMethods:
     """The methods of `Admin` for users, API keys, roles, ACLs and quotas."""
 
     _metadata: ClusterMetadata
@@ -163,7 +163,7 @@ class AccessOperations:
         Returns:
             The entries that were added.
         """
-        members = [RoleMember(role, name) for role in checked_texts("roles", roles)]
+        members = [RoleMember(role, name) for role in checked_string_list("roles", roles)]
         user = await self._build_user(name, password)
         return await self.alter_access(put=[user, *members], validate_only=validate_only)
 
@@ -244,7 +244,7 @@ class AccessOperations:
         call = partial(
             self._metadata.call_any_node, request, pb.DescribeAccessResponse, idempotent=True
         )
-        pages = await all_pages(request, call)
+        pages = await fetch_all_pages(request, call)
         return [entry for page in pages for entry in _entries_from_proto(page.entries)]
 
     async def check_access(

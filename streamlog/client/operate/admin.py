@@ -12,12 +12,12 @@ from typing import TYPE_CHECKING, Any, Final, Self
 
 from streamlog.client.arguments import (
     check_text,
-    checked_by_partition,
-    checked_count,
     checked_offset,
+    checked_partition_mapping,
     checked_settings,
-    checked_texts,
+    checked_string_list,
     checked_time_ms,
+    checked_uint32,
     topic_partitions,
 )
 from streamlog.client.connections.backoff import RetryBudget
@@ -26,7 +26,7 @@ from streamlog.client.connections.cluster_metadata import (
     ClusterMetadata,
     parse_bootstrap,
 )
-from streamlog.client.connections.connection import NodeConnection, all_pages
+from streamlog.client.connections.connection import NodeConnection, fetch_all_pages
 from streamlog.client.connections.leader_calls import LeaderRouter
 from streamlog.client.connections.offset_lookup import (
     OffsetAtTime,
@@ -36,22 +36,22 @@ from streamlog.client.connections.offset_lookup import (
 )
 from streamlog.client.errors import ClientError, PermissionDenied, TopicUnknown
 from streamlog.client.groups.coordinator_calls import CoordinatorRouter
-from streamlog.client.operate.access import AccessOperations
-from streamlog.client.operate.erasure import ErasureOperations
-from streamlog.client.operate.group_admin import GroupOperations
-from streamlog.client.operate.metric_history import MetricOperations
-from streamlog.client.operate.mqtt import MqttOperations
+from streamlog.client.operate.access import AccessControlMethods
+from streamlog.client.operate.erasure import ErasureMethods
+from streamlog.client.operate.group_admin import GroupAdminMethods
+from streamlog.client.operate.metric_history import MetricHistoryMethods
+from streamlog.client.operate.mqtt import MqttAdminMethods
 from streamlog.client.operate.operations import (
-    ClusterOperations,
+    ClusterAdminMethods,
     NodeCondition,
-    condition_from_wire,
+    node_condition_from_proto,
 )
-from streamlog.client.operate.schemas import SchemaOperations
-from streamlog.client.operate.transactions import TransactionOperations
+from streamlog.client.operate.schemas import SchemaRegistryMethods
+from streamlog.client.operate.transactions import TransactionAdminMethods
 from streamlog.client.operate.views import dataclass_from_proto
-from streamlog.client.queues.admin import QueueOperations
-from streamlog.client.queues.peek import PeekOperations
-from streamlog.client.queues.redrive import DeadLetterOperations
+from streamlog.client.queues.admin import QueueAdminMethods
+from streamlog.client.queues.peek import QueuePeekMethods
+from streamlog.client.queues.redrive import DeadLetterAdminMethods
 from streamlog.client.records import TopicPartition
 from streamlog.client.security import Security
 from streamlog.client.transport import Environment
@@ -494,17 +494,17 @@ class ClusterDescription:
 
 
 class Admin(
-    ClusterOperations,
-    GroupOperations,
-    AccessOperations,
-    DeadLetterOperations,
-    QueueOperations,
-    ErasureOperations,
-    MqttOperations,
-    MetricOperations,
-    PeekOperations,
-    SchemaOperations,
-    TransactionOperations,
+    ClusterAdminMethods,
+    GroupAdminMethods,
+    AccessControlMethods,
+    DeadLetterAdminMethods,
+    QueueAdminMethods,
+    ErasureMethods,
+    MqttAdminMethods,
+    MetricHistoryMethods,
+    QueuePeekMethods,
+    SchemaRegistryMethods,
+    TransactionAdminMethods,
 ):
     """Manages topics, consumer groups, queues, schemas, access control and nodes.
 
@@ -562,8 +562,8 @@ class Admin(
             environment=environment,
         )
         self._leaders = LeaderRouter(self._metadata)
-        self._lookup = OffsetLookup(self._leaders)
-        self._coordinators = CoordinatorRouter(self._metadata)
+        self._offset_lookup = OffsetLookup(self._leaders)
+        self._coordinator_router = CoordinatorRouter(self._metadata)
         self._clock = self._metadata.environment.clock
         self._created_topics: dict[str, None] = {}
         """The topics that this object created. Other nodes may learn of them a moment later."""
@@ -619,8 +619,8 @@ class Admin(
         answer = await self._metadata.call_any_node(
             pb.CreateTopicRequest(
                 name=name,
-                partition_count=checked_count("partitions", partitions),
-                replication_factor=checked_count("replication_factor", replication_factor),
+                partition_count=checked_uint32("partitions", partitions),
+                replication_factor=checked_uint32("replication_factor", replication_factor),
                 config=checked_settings(config),
                 validate_only=validate_only,
             ),
@@ -664,7 +664,7 @@ class Admin(
             pb.AlterTopicRequest(
                 name=name,
                 set=checked_settings(config),
-                unset=checked_texts("unset", unset),
+                unset=checked_string_list("unset", unset),
                 validate_only=validate_only,
                 only_raise=only_raise,
             ),
@@ -693,7 +693,7 @@ class Admin(
         answer = await self._metadata.call_any_node(
             pb.AddPartitionsRequest(
                 name=name,
-                partition_count=checked_count("partitions", partitions),
+                partition_count=checked_uint32("partitions", partitions),
                 validate_only=validate_only,
             ),
             pb.AddPartitionsResponse,
@@ -726,7 +726,7 @@ class Admin(
         call = partial(
             self._metadata.call_any_node, request, pb.ListTopicsResponse, idempotent=True
         )
-        pages = await all_pages(request, call)
+        pages = await fetch_all_pages(request, call)
         return [
             dataclass_from_proto(TopicListing, topic) for page in pages for topic in page.topics
         ]
@@ -772,7 +772,7 @@ class Admin(
         )
         nodes = tuple(
             dataclass_from_proto(
-                NodeDescription, node, condition=condition_from_wire(node.condition)
+                NodeDescription, node, condition=node_condition_from_proto(node.condition)
             )
             for node in answer.nodes
         )
@@ -801,7 +801,7 @@ class Admin(
 
         async def look_up() -> dict[TopicPartition, OffsetAtTime]:
             ids = await self._metadata.partition_ids(pairs)
-            found = await self._lookup.find_offsets(list(ids.values()), position)
+            found = await self._offset_lookup.find_offsets(list(ids.values()), position)
             return dict(zip(ids, found, strict=True))
 
         return await self._metadata.retry_if_topic_recreated(look_up)
@@ -811,7 +811,7 @@ class Admin(
     ) -> dict[TopicPartition, RecordAtOffset]:
         """Look up the record at each offset, for the leaders that answer in time. Raises ClientError."""
         ids = await self._metadata.partition_ids(list(offsets))
-        found = await self._lookup.records_at({ids[p]: offsets[p] for p in ids}, timeout_ms)
+        found = await self._offset_lookup.records_at({ids[p]: offsets[p] for p in ids}, timeout_ms)
         return {pair: found[each] for pair, each in ids.items() if each in found}
 
     async def trim(self, before: Mapping[tuple[str, int], int]) -> dict[TopicPartition, int]:
@@ -833,7 +833,7 @@ class Admin(
         """
         offsets = {
             pair: checked_offset(offset)
-            for pair, offset in checked_by_partition("before", before).items()
+            for pair, offset in checked_partition_mapping("before", before).items()
         }
         ids = await self._metadata.partition_ids(offsets)
         trims = {
@@ -990,7 +990,7 @@ class Admin(
         answer = await connection.unary(
             pb.ForceRecoverPartitionRequest(
                 topic=topic,
-                partition=checked_count("partition", partition),
+                partition=checked_uint32("partition", partition),
                 node_id=(await connection.ready()).node_id,
                 dry_run=dry_run,
                 accept_data_loss=accept_data_loss,

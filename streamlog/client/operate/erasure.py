@@ -10,14 +10,14 @@ from streamlog.client.arguments import check_text, checked_list, is_utf8_encodab
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
 from streamlog.client.connections.connection import NodeConnection
 from streamlog.client.connections.leader_calls import LeaderRouter
-from streamlog.client.errors import ClientError, ConnectionLost, TlsFailed, from_wire
+from streamlog.client.errors import ClientError, ConnectionLost, TlsFailed, error_from_proto
 from streamlog.client.operate.erasure_receipt import ErasureReceipt
 from streamlog.client.operate.erasure_report import (
     ErasureReport,
     ErasureResponses,
     build_erasure_report,
 )
-from streamlog.model.erasure import keys_problem, reference_problem
+from streamlog.model.erasure import why_keys_are_invalid, why_reference_is_invalid
 from streamlog.v1 import log_service_pb2 as pb
 from streamlog.v1.access_service_pb2 import WhoAmIRequest, WhoAmIResponse
 
@@ -25,7 +25,7 @@ ANSWER_TIMEOUT_MS: Final = 5_000.0
 """A node that does not answer within this time is reported as away."""
 
 
-class ErasureOperations:
+class ErasureMethods:
     """The methods of `Admin` that permanently erase the records of keys, and check the progress."""
 
     _metadata: ClusterMetadata
@@ -65,7 +65,7 @@ class ErasureOperations:
             raise TypeError("keys is a single key; give a list of keys")
         encoded = list(dict.fromkeys(map(_key_bytes, checked_list("keys", keys))))
         check_text(reference=reference)
-        if problem := keys_problem(encoded) or reference_problem(reference, encoded):
+        if problem := why_keys_are_invalid(encoded) or why_reference_is_invalid(reference, encoded):
             raise ValueError(problem)
         cluster = await self._fetch_topic_metadata(topic_name(topic))
         topic_id = cluster.topics[0].topic_id
@@ -144,7 +144,7 @@ class ErasureOperations:
                         request, pb.DescribeErasureResponse, ANSWER_TIMEOUT_MS
                     )
             except ClientError as error:
-                answers[node.node_id] = _unreachable_reason(error)
+                answers[node.node_id] = _describe_node_failure(error)
             except TimeoutError:
                 answers[node.node_id] = f"it did not answer within {ANSWER_TIMEOUT_MS / 1_000:g} s"
             else:
@@ -163,11 +163,11 @@ class ErasureOperations:
             request, pb.GetMetadataResponse, idempotent=True
         )
         if cluster.topics[0].HasField("error"):
-            raise from_wire(cluster.topics[0].error)
+            raise error_from_proto(cluster.topics[0].error)
         return cluster
 
 
-def _unreachable_reason(error: ClientError) -> str:
+def _describe_node_failure(error: ClientError) -> str:
     if isinstance(error, TlsFailed):
         return f"no secure connection to it could be made: {error.message}"
     if isinstance(error, ConnectionLost):

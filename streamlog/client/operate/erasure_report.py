@@ -142,9 +142,9 @@ def build_erasure_report(
     for answer in list(answers.values()):
         for node_id in () if isinstance(answer, str) else answer.known_node_ids:
             answers.setdefault(node_id, "it was not asked, because not all nodes know it yet")
-    replicas = tuple(_replica_states(topic.partitions[: len(receipt.positions)], answers))
+    replicas = tuple(_replica_erasure_states(topic.partitions[: len(receipt.positions)], answers))
     nodes = tuple(
-        NodeErasure(node_id, addresses.get(node_id, ""), *_node_state(answers[node_id]))
+        NodeErasure(node_id, addresses.get(node_id, ""), *_node_erasure_state(answers[node_id]))
         for node_id in sorted(answers)
     )
     return ErasureReport(
@@ -166,7 +166,7 @@ def build_erasure_report(
     )
 
 
-def _replica_states(
+def _replica_erasure_states(
     partitions: Sequence[pb.PartitionMetadata], answers: ErasureResponses
 ) -> Iterator[ReplicaErasure]:
     """Yield the erasure's state on each assigned replica, and on any other that a node reports."""
@@ -189,7 +189,7 @@ def _replica_states(
         yield ReplicaErasure(number, node_id, state, offsets.get(number))
 
 
-def _node_state(answer: pb.DescribeErasureResponse | str) -> tuple[str, str]:
+def _node_erasure_state(answer: pb.DescribeErasureResponse | str) -> tuple[str, str]:
     if isinstance(answer, str):
         return "away", answer
     if answer.unknown_directories:

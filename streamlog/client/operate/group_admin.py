@@ -15,13 +15,13 @@ from typing import Final
 from streamlog.client.arguments import (
     OFFSET_MAX,
     check_text,
-    checked_by_partition,
     checked_int,
+    checked_partition_mapping,
     topic_partitions,
 )
 from streamlog.client.connections.backoff import RetryBudget
 from streamlog.client.connections.cluster_metadata import CachedTopic, ClusterMetadata
-from streamlog.client.connections.connection import all_pages
+from streamlog.client.connections.connection import fetch_all_pages
 from streamlog.client.connections.offset_lookup import OffsetLookup, RecordAtOffset
 from streamlog.client.errors import ClientError, PermissionDenied, TopicUnknown, local_error
 from streamlog.client.groups.coordinator_calls import CoordinatorRouter
@@ -33,11 +33,11 @@ from streamlog.client.operate.group_views import (
     GroupRebalance,
     TopicNamesById,
     finding_from_proto,
+    group_listing_from_proto,
     group_phase_from_proto,
-    listing_from_proto,
     member_from_proto,
 )
-from streamlog.client.operate.operations import live_nodes
+from streamlog.client.operate.operations import fetch_live_nodes
 from streamlog.client.operate.views import dataclass_from_proto
 from streamlog.client.records import TopicPartition
 from streamlog.model.errors import Reason
@@ -51,12 +51,12 @@ KiB of metadata per offset.
 """
 
 
-class GroupOperations:
+class GroupAdminMethods:
     """The methods of `Admin` that list, describe and delete consumer groups, and reset their offsets."""
 
     _metadata: ClusterMetadata
-    _lookup: OffsetLookup
-    _coordinators: CoordinatorRouter
+    _offset_lookup: OffsetLookup
+    _coordinator_router: CoordinatorRouter
 
     # Descriptions.
 
@@ -71,7 +71,7 @@ class GroupOperations:
         """
         retries = RetryBudget(self._metadata.environment, self._metadata.policy.total_timeout_ms)
         while True:
-            live = await live_nodes(self._metadata)
+            live = await fetch_live_nodes(self._metadata)
             answers = await asyncio.gather(
                 *(self._list_groups_at_node(*node) for node in live.items()), return_exceptions=True
             )
@@ -222,7 +222,7 @@ class GroupOperations:
         check_text(name=name)
         positions = {
             pair: checked_int("offset", offset, -OFFSET_MAX, OFFSET_MAX)
-            for pair, offset in checked_by_partition("offsets", offsets).items()
+            for pair, offset in checked_partition_mapping("offsets", offsets).items()
         }
         ids = await self._metadata.partition_ids(positions)
         if not ids:
@@ -233,7 +233,7 @@ class GroupOperations:
             for pair, offset in positions.items()
         ]
         try:
-            answer = await self._coordinators.call(
+            answer = await self._coordinator_router.call(
                 name,
                 pb.ResetOffsetsRequest(group=name, offsets=wanted),
                 pb.ResetOffsetsResponse,
@@ -242,7 +242,7 @@ class GroupOperations:
         except ClientError as error:
             if not create or error.reason != Reason.UNKNOWN_GROUP.name:
                 raise
-            await self._coordinators.call(
+            await self._coordinator_router.call(
                 name,
                 pb.CommitOffsetsRequest(group=name, offsets=wanted),
                 pb.CommitOffsetsResponse,
@@ -269,7 +269,7 @@ class GroupOperations:
         """
         check_text(name=name)
         ids = await self._metadata.partition_ids(topic_partitions(partitions))
-        answer = await self._coordinators.call(
+        answer = await self._coordinator_router.call(
             name,
             pb.DeleteOffsetsRequest(
                 group=name,
@@ -294,7 +294,7 @@ class GroupOperations:
             GroupInUse: It has members.
         """
         check_text(name=name)
-        answer = await self._coordinators.call(
+        answer = await self._coordinator_router.call(
             name, pb.DeleteGroupRequest(group=name), pb.DeleteGroupResponse, idempotent=False
         )
         return answer.deleted_count
@@ -306,18 +306,20 @@ class GroupOperations:
         node = self._metadata.connections.to(address)
         timeout_ms = self._metadata.policy.request_timeout_ms
         call = partial(node.unary, request, pb.ListGroupsResponse, timeout_ms)
-        pages = await all_pages(request, call)
-        return [listing_from_proto(summary, node_id) for page in pages for summary in page.groups]
+        pages = await fetch_all_pages(request, call)
+        return [
+            group_listing_from_proto(summary, node_id) for page in pages for summary in page.groups
+        ]
 
     async def _describe_at_coordinator(self, name: str) -> pb.DescribeGroupResponse:
-        return await self._coordinators.call(
+        return await self._coordinator_router.call(
             name, pb.DescribeGroupRequest(group=name), pb.DescribeGroupResponse, idempotent=True
         )
 
     async def _fetch_all_offsets(self, name: str) -> list[pb.GroupOffset]:
         request = pb.FetchOffsetsRequest(group=name, page_size=PAGE_SIZE)
-        call = partial(self._coordinators.call, name, request, pb.FetchOffsetsResponse)
-        return [offset for page in await all_pages(request, call) for offset in page.offsets]
+        call = partial(self._coordinator_router.call, name, request, pb.FetchOffsetsResponse)
+        return [offset for page in await fetch_all_pages(request, call) for offset in page.offsets]
 
     async def _oldest_unread_records(
         self, pairs: Sequence[TopicPartition], commits: Mapping[TopicPartition, CommittedOffset]
@@ -338,7 +340,7 @@ class GroupOperations:
             except ClientError as error:
                 if not error.retriable:
                     raise
-        found = await self._lookup.records_at(
+        found = await self._offset_lookup.records_at(
             {
                 identity: commits[pair].offset if pair in commits else 0
                 for pair, identity in ids.items()
@@ -352,8 +354,8 @@ class GroupOperations:
         ids: Mapping[TopicPartition, tuple[int, int]],
         offsets: Mapping[TopicPartition, int],
     ) -> None:
-        starts = await self._lookup.find_offsets(list(ids.values()), "earliest")
-        ends = await self._lookup.find_offsets(list(ids.values()), "latest")
+        starts = await self._offset_lookup.find_offsets(list(ids.values()), "earliest")
+        ends = await self._offset_lookup.find_offsets(list(ids.values()), "latest")
         for pair, offset, start, end in zip(ids, offsets.values(), starts, ends, strict=True):
             if not start.offset <= offset <= end.offset:
                 raise local_error(

@@ -322,7 +322,7 @@ class TopicNamesById:
         return TopicPartition(self[partition.topic_id], partition.partition)
 
 
-def listing_from_proto(summary: pb.GroupSummary, node_id: int) -> GroupListing:
+def group_listing_from_proto(summary: pb.GroupSummary, node_id: int) -> GroupListing:
     """Convert a consumer group's summary from protobuf."""
     return dataclass_from_proto(
         GroupListing,

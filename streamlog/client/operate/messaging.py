@@ -11,7 +11,7 @@ from google.protobuf.message import Message
 
 from streamlog.client.arguments import check_text
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
-from streamlog.client.connections.connection import ResponseT, all_pages
+from streamlog.client.connections.connection import ResponseT, fetch_all_pages
 from streamlog.client.operate.messaging_views import (
     ClusterListing,
     Exchange,
@@ -29,20 +29,22 @@ from streamlog.v1 import messaging_service_pb2 as pb
 _OPTIONAL_COUNT_FIELDS: Final = ("ready", "unacknowledged", "consumers")
 
 
-class MessagingOperations:
+class MessagingAdminMethods:
     """The methods of `Admin` for virtual hosts, exchanges, their queues, bindings and connections."""
 
     _metadata: ClusterMetadata
 
-    async def _call_messaging(
+    async def _call_messaging_service(
         self, request: Message, response: type[ResponseT], *, idempotent: bool = True
     ) -> ResponseT:
         return await self._metadata.call_any_node(
             request, response, idempotent=idempotent, wait_ms=COORDINATOR_WAIT_MS
         )
 
-    async def _messaging_pages(self, request: Message, page: type[ResponseT]) -> list[ResponseT]:
-        return await all_pages(request, partial(self._call_messaging, request, page))
+    async def _fetch_messaging_pages(
+        self, request: Message, page: type[ResponseT]
+    ) -> list[ResponseT]:
+        return await fetch_all_pages(request, partial(self._call_messaging_service, request, page))
 
     async def describe_messaging(self) -> MessagingUsage:
         """Report how full the catalog of virtual hosts, exchanges, queues and bindings is.
@@ -52,7 +54,8 @@ class MessagingOperations:
         """
         request = pb.DescribeMessagingRequest()
         return dataclass_from_proto(
-            MessagingUsage, await self._call_messaging(request, pb.DescribeMessagingResponse)
+            MessagingUsage,
+            await self._call_messaging_service(request, pb.DescribeMessagingResponse),
         )
 
     async def list_virtual_hosts(self) -> list[VirtualHost]:
@@ -62,7 +65,7 @@ class MessagingOperations:
             The virtual hosts, sorted by name. The virtual host "/" always exists.
         """
         request = pb.ListVirtualHostsRequest()
-        pages = await self._messaging_pages(request, pb.ListVirtualHostsResponse)
+        pages = await self._fetch_messaging_pages(request, pb.ListVirtualHostsResponse)
         return [
             dataclass_from_proto(VirtualHost, each) for page in pages for each in page.virtual_hosts
         ]
@@ -78,7 +81,7 @@ class MessagingOperations:
         """
         check_text(name=name)
         request = pb.CreateVirtualHostRequest(vhost=name)
-        return (await self._call_messaging(request, pb.CreateVirtualHostResponse)).created
+        return (await self._call_messaging_service(request, pb.CreateVirtualHostResponse)).created
 
     async def delete_virtual_host(self, name: str) -> bool:
         """Delete a virtual host with its exchanges, queues and messages, and close its connections.
@@ -91,7 +94,9 @@ class MessagingOperations:
         """
         check_text(name=name)
         request = pb.DeleteVirtualHostRequest(vhost=name)
-        answer = await self._call_messaging(request, pb.DeleteVirtualHostResponse, idempotent=False)
+        answer = await self._call_messaging_service(
+            request, pb.DeleteVirtualHostResponse, idempotent=False
+        )
         return answer.deleted
 
     async def list_exchanges(
@@ -107,7 +112,7 @@ class MessagingOperations:
             The exchanges, sorted by virtual host and name.
         """
         request = pb.ListExchangesRequest(**checked_filters(vhost=vhost, name=name))
-        pages = await self._messaging_pages(request, pb.ListExchangesResponse)
+        pages = await self._fetch_messaging_pages(request, pb.ListExchangesResponse)
         return [_exchange_from_proto(each) for page in pages for each in page.exchanges]
 
     async def declare_exchange(
@@ -148,7 +153,7 @@ class MessagingOperations:
             internal=internal,
             arguments_json=_arguments_to_json(arguments),
         )
-        return (await self._call_messaging(request, pb.DeclareExchangeResponse)).created
+        return (await self._call_messaging_service(request, pb.DeclareExchangeResponse)).created
 
     async def delete_exchange(
         self, name: str, *, vhost: str = "/", if_unused: bool = False
@@ -165,7 +170,9 @@ class MessagingOperations:
         """
         check_text(name=name, vhost=vhost)
         request = pb.DeleteExchangeRequest(vhost=vhost, name=name, if_unused=if_unused)
-        answer = await self._call_messaging(request, pb.DeleteExchangeResponse, idempotent=False)
+        answer = await self._call_messaging_service(
+            request, pb.DeleteExchangeResponse, idempotent=False
+        )
         return answer.deleted
 
     async def list_messaging_queues(
@@ -181,7 +188,7 @@ class MessagingOperations:
             The queues with their counts, sorted by virtual host and name.
         """
         request = pb.ListMessagingQueuesRequest(**checked_filters(vhost=vhost, name=name))
-        pages = await self._messaging_pages(request, pb.ListMessagingQueuesResponse)
+        pages = await self._fetch_messaging_pages(request, pb.ListMessagingQueuesResponse)
         return [_queue_from_proto(each) for page in pages for each in page.queues]
 
     async def declare_messaging_queue(
@@ -216,7 +223,9 @@ class MessagingOperations:
             auto_delete=auto_delete,
             arguments_json=_arguments_to_json(arguments),
         )
-        return (await self._call_messaging(request, pb.DeclareMessagingQueueResponse)).created
+        return (
+            await self._call_messaging_service(request, pb.DeclareMessagingQueueResponse)
+        ).created
 
     async def purge_messaging_queue(self, name: str, *, vhost: str = "/") -> int:
         """Drop the ready messages of a queue in a virtual host. Unacknowledged messages stay.
@@ -231,7 +240,7 @@ class MessagingOperations:
         check_text(name=name, vhost=vhost)
         request = pb.PurgeMessagingQueueRequest(vhost=vhost, name=name)
         response = pb.PurgeMessagingQueueResponse
-        return (await self._call_messaging(request, response, idempotent=False)).messages
+        return (await self._call_messaging_service(request, response, idempotent=False)).messages
 
     async def delete_messaging_queue(
         self, name: str, *, vhost: str = "/", if_unused: bool = False, if_empty: bool = False
@@ -252,7 +261,7 @@ class MessagingOperations:
             vhost=vhost, name=name, if_unused=if_unused, if_empty=if_empty
         )
         response = pb.DeleteMessagingQueueResponse
-        return (await self._call_messaging(request, response, idempotent=False)).messages
+        return (await self._call_messaging_service(request, response, idempotent=False)).messages
 
     async def list_bindings(
         self, *, vhost: str | None = None, kind: str | None = None, name: str | None = None
@@ -268,7 +277,7 @@ class MessagingOperations:
             The bindings, sorted by virtual host and source.
         """
         request = pb.ListBindingsRequest(**checked_filters(vhost=vhost, kind=kind, name=name))
-        pages = await self._messaging_pages(request, pb.ListBindingsResponse)
+        pages = await self._fetch_messaging_pages(request, pb.ListBindingsResponse)
         return [_binding_from_proto(each) for page in pages for each in page.bindings]
 
     async def declare_binding(
@@ -300,7 +309,7 @@ class MessagingOperations:
         request = pb.DeclareBindingRequest(
             binding=_binding_definition(vhost, *ends, key, _arguments_to_json(arguments))
         )
-        return (await self._call_messaging(request, pb.DeclareBindingResponse)).created
+        return (await self._call_messaging_service(request, pb.DeclareBindingResponse)).created
 
     async def delete_binding(
         self,
@@ -331,7 +340,9 @@ class MessagingOperations:
         request = pb.DeleteBindingRequest(
             binding=_binding_definition(vhost, *ends, key, _arguments_to_json(arguments))
         )
-        answer = await self._call_messaging(request, pb.DeleteBindingResponse, idempotent=False)
+        answer = await self._call_messaging_service(
+            request, pb.DeleteBindingResponse, idempotent=False
+        )
         return answer.deleted
 
     async def list_connections(
@@ -346,7 +357,7 @@ class MessagingOperations:
             The connections, and the nodes that did not answer.
         """
         request = pb.ListConnectionsRequest(**checked_filters(vhost=vhost))
-        pages = await self._messaging_pages(request, pb.ListConnectionsResponse)
+        pages = await self._fetch_messaging_pages(request, pb.ListConnectionsResponse)
         return ClusterListing(
             tuple(
                 dataclass_from_proto(MessagingConnection, each)
@@ -368,7 +379,9 @@ class MessagingOperations:
         """
         check_text(connection_id=connection_id, reason=reason)
         request = pb.CloseConnectionRequest(connection_id=connection_id, reason=reason)
-        answer = await self._call_messaging(request, pb.CloseConnectionResponse, idempotent=False)
+        answer = await self._call_messaging_service(
+            request, pb.CloseConnectionResponse, idempotent=False
+        )
         return answer.closed
 
     async def list_consumers(
@@ -384,7 +397,7 @@ class MessagingOperations:
             The consumers, and the nodes that did not answer.
         """
         request = pb.ListConsumersRequest(**checked_filters(vhost=vhost, queue=queue))
-        pages = await self._messaging_pages(request, pb.ListConsumersResponse)
+        pages = await self._fetch_messaging_pages(request, pb.ListConsumersResponse)
         return ClusterListing(
             tuple(
                 dataclass_from_proto(MessagingConsumer, each)
@@ -425,7 +438,7 @@ def _binding_definition(*values: str) -> pb.BindingDefinition:
     return pb.BindingDefinition(**fields)
 
 
-def _problems(
+def _problems_from_proto(
     summary: pb.ExchangeSummary | pb.MessagingQueueSummary | pb.BindingSummary,
 ) -> dict[str, str]:
     return dict(sorted(summary.problems.items()))
@@ -434,7 +447,7 @@ def _problems(
 def _exchange_from_proto(summary: pb.ExchangeSummary) -> Exchange:
     delayed = summary.delayed if summary.HasField("delayed") else None
     arguments = json.loads(summary.arguments_json)
-    problems = _problems(summary)
+    problems = _problems_from_proto(summary)
     return dataclass_from_proto(
         Exchange, summary, arguments=arguments, problems=problems, delayed=delayed
     )
@@ -443,13 +456,13 @@ def _exchange_from_proto(summary: pb.ExchangeSummary) -> Exchange:
 def _queue_from_proto(summary: pb.MessagingQueueSummary) -> MessagingQueue:
     unknown = {name: None for name in _OPTIONAL_COUNT_FIELDS if not summary.HasField(name)}
     arguments = json.loads(summary.arguments_json)
-    problems = _problems(summary)
+    problems = _problems_from_proto(summary)
     return dataclass_from_proto(
         MessagingQueue, summary, arguments=arguments, problems=problems, **unknown
     )
 
 
 def _binding_from_proto(summary: pb.BindingSummary) -> MessagingBinding:
-    others = {"owner": summary.owner, "problems": _problems(summary)}
+    others = {"owner": summary.owner, "problems": _problems_from_proto(summary)}
     arguments = json.loads(summary.binding.arguments_json)
     return dataclass_from_proto(MessagingBinding, summary.binding, arguments=arguments, **others)

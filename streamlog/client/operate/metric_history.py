@@ -15,7 +15,7 @@ from streamlog.client.errors import (
     PermissionDenied,
     TopicUnknown,
 )
-from streamlog.client.operate.operations import live_nodes
+from streamlog.client.operate.operations import fetch_live_nodes
 from streamlog.v1 import admin_service_pb2 as pb
 
 ANSWER_TIMEOUT_MS: Final = 1_000.0
@@ -55,7 +55,7 @@ class TopicRates:
     bytes_out: float = 0.0
 
 
-class MetricOperations:
+class MetricHistoryMethods:
     """The methods of `Admin` that read recent metrics from the nodes.
 
     All live nodes are asked at once. A node is left out if it does not answer within a second, or if its
@@ -91,7 +91,7 @@ class MetricOperations:
             if not group:
                 raise ValueError("group is empty; give its name, or None")
             request.group = group
-        return _series_of(await self._fetch_histories(request))
+        return _series_from_responses(await self._fetch_histories(request))
 
     async def queue_history(self, name: str) -> list[Series]:
         """Return the last hour of a queue's metrics, in steps of 10 s.
@@ -111,7 +111,7 @@ class MetricOperations:
             raise ValueError("name is empty; give the name of a queue")
         answers = await self._fetch_histories(pb.GetMetricHistoryRequest(queue=name))
         # An older node does not know the field, and answers with its traffic.
-        return [each for each in _series_of(answers) if each.name.startswith("queue_")]
+        return [each for each in _series_from_responses(answers) if each.name.startswith("queue_")]
 
     async def topic_rates(self) -> dict[str, TopicRates]:
         """Return the traffic of each topic in the most recent step of 10 s.
@@ -149,13 +149,15 @@ class MetricOperations:
             except (ClientError, TimeoutError):
                 pass
 
-        await asyncio.gather(*(ask(*node) for node in (await live_nodes(self._metadata)).items()))
+        await asyncio.gather(
+            *(ask(*node) for node in (await fetch_live_nodes(self._metadata)).items())
+        )
         if refusals and not answers:
             raise refusals[0]
         return answers
 
 
-def _series_of(answers: dict[int, pb.GetMetricHistoryResponse]) -> list[Series]:
+def _series_from_responses(answers: dict[int, pb.GetMetricHistoryResponse]) -> list[Series]:
     return [
         Series(node_id, series.name, tuple(zip(answer.times_ms, series.values, strict=True)))
         for node_id, answer in sorted(answers.items())

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from streamlog.client.arguments import check_text, checked_count
-from streamlog.client.operate.messaging import MessagingOperations, checked_filters
+from streamlog.client.arguments import check_text, checked_uint32
+from streamlog.client.operate.messaging import MessagingAdminMethods, checked_filters
 from streamlog.client.operate.mqtt_views import MqttBinding, MqttSession, MqttUsage, RetainedMessage
 from streamlog.client.operate.views import dataclass_from_proto
 from streamlog.model.errors import StreamlogError
@@ -19,7 +19,7 @@ from streamlog.model.messaging.names import TOPIC_EXCHANGE
 from streamlog.v1 import mqtt_service_pb2 as pb
 
 
-class MqttOperations(MessagingOperations):
+class MqttAdminMethods(MessagingAdminMethods):
     """The methods of `Admin` for MQTT's bindings, sessions and retained messages."""
 
     async def bind_mqtt(
@@ -45,7 +45,7 @@ class MqttOperations(MessagingOperations):
         """
         ends = _binding_arguments(topic_filter, to_topic, from_topic)
         if topic_filter:
-            _check_filter(topic_filter)
+            _check_topic_filter(topic_filter)
         return await self.declare_binding(**ends, vhost=vhost)
 
     async def unbind_mqtt(
@@ -96,7 +96,9 @@ class MqttOperations(MessagingOperations):
         Returns:
             The totals and their limits.
         """
-        answer = await self._call_messaging(pb.DescribeMqttRequest(), pb.DescribeMqttResponse)
+        answer = await self._call_messaging_service(
+            pb.DescribeMqttRequest(), pb.DescribeMqttResponse
+        )
         used, limits = (dict(sorted(each.items())) for each in (answer.used, answer.limits))
         return dataclass_from_proto(MqttUsage, answer, used=used, limits=limits)
 
@@ -130,7 +132,7 @@ class MqttOperations(MessagingOperations):
                 subscriptions={one.topic_filter: one.qos for one in each.subscriptions},
                 **_unset_fields_as_none(each, "expiry_ms", "expires_at_ms"),
             )
-            for each in await self._list_up_to(
+            for each in await self._fetch_entries_up_to(
                 limit, request, pb.ListMqttSessionsResponse, "sessions"
             )
         ]
@@ -148,7 +150,9 @@ class MqttOperations(MessagingOperations):
         """
         check_text(client_id=client_id, user=user, vhost=vhost)
         request = pb.DeleteMqttSessionRequest(vhost=vhost, user=user, client_id=client_id)
-        answer = await self._call_messaging(request, pb.DeleteMqttSessionResponse, idempotent=False)
+        answer = await self._call_messaging_service(
+            request, pb.DeleteMqttSessionResponse, idempotent=False
+        )
         return answer.deleted
 
     async def list_retained_messages(
@@ -172,9 +176,11 @@ class MqttOperations(MessagingOperations):
         """
         filters = checked_filters(vhost=vhost, topic_filter=topic_filter)
         request = pb.ListRetainedMessagesRequest(
-            payload_bytes=checked_count("payload_bytes", payload_bytes), **filters
+            payload_bytes=checked_uint32("payload_bytes", payload_bytes), **filters
         )
-        found = await self._list_up_to(limit, request, pb.ListRetainedMessagesResponse, "messages")
+        found = await self._fetch_entries_up_to(
+            limit, request, pb.ListRetainedMessagesResponse, "messages"
+        )
         return [
             dataclass_from_proto(
                 RetainedMessage,
@@ -203,9 +209,11 @@ class MqttOperations(MessagingOperations):
             vhost=vhost, topic_filter=topic_filter, validate_only=validate_only
         )
         response = pb.DeleteRetainedMessagesResponse
-        return (await self._call_messaging(request, response, idempotent=validate_only)).messages
+        return (
+            await self._call_messaging_service(request, response, idempotent=validate_only)
+        ).messages
 
-    async def _list_up_to(
+    async def _fetch_entries_up_to(
         self, limit: int | None, request: Any, kind: Any, field: str
     ) -> list[Any]:
         """Fetch pages of a listing until there are `limit` entries, and return those entries.
@@ -213,9 +221,9 @@ class MqttOperations(MessagingOperations):
         `kind` is the class of the responses, and `field` names their list of entries.
         """
         found: list[Any] = []
-        limit = None if limit is None else checked_count("limit", limit)
+        limit = None if limit is None else checked_uint32("limit", limit)
         while True:
-            page = await self._call_messaging(request, kind)
+            page = await self._call_messaging_service(request, kind)
             found += getattr(page, field)
             request.page_token = page.next_page_token
             if not request.page_token or (limit is not None and len(found) >= limit):
@@ -226,7 +234,7 @@ def _unset_fields_as_none(message: Any, *fields: str) -> dict[str, None]:
     return {name: None for name in fields if not message.HasField(name)}
 
 
-def _check_filter(text: str) -> None:
+def _check_topic_filter(text: str) -> None:
     if (meant := filter_of_pattern(to_amqp_wildcards(filter_of_pattern(text)))) != text:
         form = "a NATS subject" if text.endswith(">") else "a binding key"
         raise ValueError(f"{text!r} is written as {form}; the MQTT filter is {meant!r}")

@@ -16,9 +16,9 @@ from typing import Final
 
 from streamlog.client.arguments import (
     check_text,
-    checked_count,
-    checked_counts,
     checked_list,
+    checked_uint32,
+    checked_uint32_list,
     topic_name,
 )
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
@@ -51,7 +51,7 @@ _TO_WIRE: Final[Mapping[NodeCondition, log_service_pb2.NodeCondition]] = {
 _FROM_WIRE: Final = {int(number): condition for condition, number in _TO_WIRE.items()}
 
 
-def _checked_condition(name: NodeCondition | str) -> NodeCondition:
+def _checked_node_condition(name: NodeCondition | str) -> NodeCondition:
     try:
         return NodeCondition(name)
     except ValueError:
@@ -59,7 +59,7 @@ def _checked_condition(name: NodeCondition | str) -> NodeCondition:
         raise ValueError(f"condition is {name!r}; allowed are {allowed}") from None
 
 
-def condition_from_wire(number: int) -> NodeCondition:
+def node_condition_from_proto(number: int) -> NodeCondition:
     """Convert a protobuf enum value to a `NodeCondition`. An unknown value counts as active."""
     return _FROM_WIRE.get(number, NodeCondition.ACTIVE)
 
@@ -135,7 +135,7 @@ class PartitionMove:
         return min(1.0, max(0.0, (copy.end_offset - self.start_offset) / length))
 
 
-class ClusterOperations:
+class ClusterAdminMethods:
     """The methods of `Admin` that take nodes in and out of service, and move partitions between them."""
 
     _metadata: ClusterMetadata
@@ -169,9 +169,9 @@ class ClusterOperations:
         """
         answer = await self._metadata.call_any_node(
             pb.SetNodeConditionRequest(
-                node_id=checked_count("node_id", node_id),
-                condition=_TO_WIRE[_checked_condition(condition)],
-                replacement_node_id=checked_count("replacement_node_id", replacement_node_id),
+                node_id=checked_uint32("node_id", node_id),
+                condition=_TO_WIRE[_checked_node_condition(condition)],
+                replacement_node_id=checked_uint32("replacement_node_id", replacement_node_id),
                 force=force,
                 validate_only=validate_only,
                 whole_host=whole_host,
@@ -269,7 +269,7 @@ class ClusterOperations:
         """
         await self._metadata.call_any_node(
             pb.RemoveNodeRequest(
-                node_id=checked_count("node_id", node_id), validate_only=validate_only
+                node_id=checked_uint32("node_id", node_id), validate_only=validate_only
             ),
             pb.RemoveNodeResponse,
             idempotent=True,
@@ -289,7 +289,7 @@ class ClusterOperations:
         """
         await self._metadata.call_any_node(
             pb.SetControllersRequest(
-                node_ids=checked_counts("node_ids", node_ids), validate_only=validate_only
+                node_ids=checked_uint32_list("node_ids", node_ids), validate_only=validate_only
             ),
             pb.SetControllersResponse,
             idempotent=validate_only,
@@ -310,7 +310,7 @@ class ClusterOperations:
         """
         answer = await self._metadata.call_any_node(
             pb.RaiseClusterVersionRequest(
-                version=checked_count("version", version), validate_only=validate_only
+                version=checked_uint32("version", version), validate_only=validate_only
             ),
             pb.RaiseClusterVersionResponse,
             idempotent=True,
@@ -345,8 +345,8 @@ class ClusterOperations:
                 assignments=[
                     pb.PartitionAssignment(
                         topic=topic_name(each.topic),
-                        partition=checked_count("partition", each.partition),
-                        node_ids=checked_counts("node_ids", each.node_ids),
+                        partition=checked_uint32("partition", each.partition),
+                        node_ids=checked_uint32_list("node_ids", each.node_ids),
                     )
                     for each in wanted
                 ],
@@ -377,7 +377,7 @@ class ClusterOperations:
         answer = await self._metadata.call_any_node(
             pb.SetReplicationFactorRequest(
                 topic=topic,
-                replication_factor=checked_count("replication_factor", replication_factor),
+                replication_factor=checked_uint32("replication_factor", replication_factor),
                 validate_only=validate_only,
             ),
             pb.SetReplicationFactorResponse,
@@ -403,7 +403,7 @@ class ClusterOperations:
         """
         answer = await self._metadata.call_any_node(
             pb.RebalanceRequest(
-                moves_max=checked_count("moves_max", moves_max), validate_only=validate_only
+                moves_max=checked_uint32("moves_max", moves_max), validate_only=validate_only
             ),
             pb.RebalanceResponse,
             idempotent=validate_only,
@@ -430,7 +430,7 @@ class ClusterOperations:
         leaders = dict.fromkeys(
             each.leader_node_id for each in moves.values() if progress and not each.progress_known
         )
-        live = await live_nodes(self._metadata) if any(leaders) else {}
+        live = await fetch_live_nodes(self._metadata) if any(leaders) else {}
         for reported in await asyncio.gather(
             *(
                 self._list_moves_at_node(address)
@@ -464,7 +464,7 @@ def _move_from_proto(move: pb.PartitionMove) -> PartitionMove:
     )
 
 
-async def live_nodes(metadata: ClusterMetadata) -> dict[str, int]:
+async def fetch_live_nodes(metadata: ClusterMetadata) -> dict[str, int]:
     """Return the id of each live node, by its address. This needs no permission. Raises ClientError."""
     cluster = await metadata.call_any_node(
         GetMetadataRequest(), GetMetadataResponse, idempotent=True

@@ -14,21 +14,21 @@ if TYPE_CHECKING:
     from streamlog.client.consume.consumer import Consumer
 
 LOOKUP_TIMEOUT_MS: Final = 2_000
-"""How long `readable_bounds` waits for a leader, before it leaves that partition's bounds as they are."""
+"""How long `bounds_before_open_transactions` waits for a leader, before it leaves that partition's bounds as they are."""
 
 Offsets = dict[tuple[str, int], int]
 Bounds = Mapping[tuple[str, int], tuple[int, int]]
 """The start and the exclusive end of each partition."""
 
 
-async def bounds_of(admin: Admin, pairs: Sequence[tuple[str, int]]) -> Bounds:
+async def fetch_partition_bounds(admin: Admin, pairs: Sequence[tuple[str, int]]) -> Bounds:
     """Look up the start and end offsets of partitions. Raises ClientError or ValueError."""
     starts = await admin.list_offsets(pairs, "earliest")
     ends = await admin.list_offsets(pairs, "latest")
     return {pair: (start.offset, ends[pair].offset) for pair, start in starts.items()}
 
 
-async def readable_bounds(admin: Admin, bounds: Bounds) -> Bounds:
+async def bounds_before_open_transactions(admin: Admin, bounds: Bounds) -> Bounds:
     """Lower each partition's end offset to the start of its oldest open transaction, if it has one.
 
     A consumer that read further would wait for the transaction to end. `bounds` has each partition's
@@ -43,7 +43,7 @@ async def readable_bounds(admin: Admin, bounds: Bounds) -> Bounds:
     return readable
 
 
-async def offsets_at(
+async def resolve_position_to_offsets(
     admin: Admin, consumer: Callable[[], Consumer], place: PositionSpec, bounds: Bounds
 ) -> Offsets:
     """Convert a position (start, end, a time, the last N records or an offset) to partition offsets.

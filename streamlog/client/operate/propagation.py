@@ -18,7 +18,9 @@ PROPAGATION_TIMEOUT_MS: Final = 2_000
 POLL_INTERVAL_S: Final = 0.01
 
 
-async def wait_for_topic(admin: Admin, name: str, config: dict[str, str] | None) -> None:
+async def wait_for_topic_on_all_nodes(
+    admin: Admin, name: str, config: dict[str, str] | None
+) -> None:
     """Wait until all nodes report these settings for a topic, or if `config` is None, its deletion.
 
     The change is already committed, so nodes that fail or take longer than `PROPAGATION_TIMEOUT_MS` are

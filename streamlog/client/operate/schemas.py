@@ -9,9 +9,9 @@ from typing import Any, Final
 
 from google.protobuf.message import Message
 
-from streamlog.client.arguments import check_text, checked_int, checked_list, checked_texts
+from streamlog.client.arguments import check_text, checked_int, checked_list, checked_string_list
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
-from streamlog.client.connections.connection import ResponseT, all_pages
+from streamlog.client.connections.connection import ResponseT, fetch_all_pages
 from streamlog.client.errors import ClientError
 from streamlog.client.queues.calls import COORDINATOR_WAIT_MS
 from streamlog.model.subjects import ALL_SUBJECTS, ID_AND_VERSION_MAX
@@ -118,7 +118,7 @@ class SubjectConfig:
     overridden: tuple[str, ...]
 
 
-class SchemaOperations:
+class SchemaRegistryMethods:
     """The methods of `Admin` for the schema registry's subjects, versions and settings."""
 
     _metadata: ClusterMetadata
@@ -160,7 +160,7 @@ class SchemaOperations:
             subject=subject,
             schema=schema_to_proto(schema),
             normalize=normalize,
-            version=_version_number(version),
+            version=_checked_version_number(version),
         )
         return _version_from_proto(
             (await self._call_registry(request, pb.RegisterSchemaResponse)).version
@@ -194,7 +194,7 @@ class SchemaOperations:
             subject=subject,
             schema=schema_to_proto(schema),
             schema_id=checked_int("schema_id", schema_id, 1, ID_AND_VERSION_MAX),
-            version=_version_number(version),
+            version=_checked_version_number(version),
             deleted=deleted,
         )
         return _version_from_proto(
@@ -255,7 +255,7 @@ class SchemaOperations:
             SchemaRejected: The schema is invalid or too large.
         """
         check_text(subject=subject)
-        number = None if version is None else _version_number(version)
+        number = None if version is None else _checked_version_number(version)
         request = pb.CheckCompatibilityRequest(
             subject=subject, schema=schema_to_proto(schema), version=number
         )
@@ -302,7 +302,7 @@ class SchemaOperations:
         call = partial(self._call_registry, request, pb.ListSchemaUsesResponse)
         return [
             _version_from_proto(each)
-            for page in await all_pages(request, call)
+            for page in await fetch_all_pages(request, call)
             for each in page.versions
         ]
 
@@ -322,7 +322,7 @@ class SchemaOperations:
         check_text(prefix=prefix)
         request = pb.ListSubjectsRequest(prefix=prefix, include_deleted=include_deleted)
         call = partial(self._call_registry, request, pb.ListSubjectsResponse)
-        pages = await all_pages(request, call)
+        pages = await fetch_all_pages(request, call)
         return [_version_from_proto(each) for page in pages for each in page.latest_versions]
 
     async def list_subject_versions(
@@ -370,7 +370,7 @@ class SchemaOperations:
         check_text(subject=subject)
         request = pb.GetSubjectVersionRequest(
             subject=subject,
-            version=_version_number(version),
+            version=_checked_version_number(version),
             include_deleted=include_deleted,
             serialized=serialized,
         )
@@ -392,7 +392,7 @@ class SchemaOperations:
             SchemaUnknown: The subject or the version does not exist.
         """
         check_text(subject=subject)
-        request = pb.ListReferrersRequest(subject=subject, version=_version_number(version))
+        request = pb.ListReferrersRequest(subject=subject, version=_checked_version_number(version))
         return list((await self._call_registry(request, pb.ListReferrersResponse)).schema_ids)
 
     async def delete_subject(
@@ -422,7 +422,7 @@ class SchemaOperations:
             SchemaUnknown: The subject or the version does not exist.
         """
         check_text(subject=subject)
-        number = None if version is None else _version_number(version)
+        number = None if version is None else _checked_version_number(version)
         request = pb.DeleteSubjectVersionsRequest(
             subject=subject, version=number, permanent=permanent, validate_only=validate_only
         )
@@ -468,7 +468,7 @@ class SchemaOperations:
         """
         check_text(subject=subject)
         request = pb.AlterSubjectConfigRequest(
-            subject=subject, unset=checked_texts("unset", unset), force=force
+            subject=subject, unset=checked_string_list("unset", unset), force=force
         )
         level = (
             None
@@ -510,7 +510,7 @@ def _checked_schema_id(schema_id: int) -> int:
     return checked_int("schema_id", schema_id, 0, 2**32 - 1)
 
 
-def _version_number(version: int | str | None) -> int:
+def _checked_version_number(version: int | str | None) -> int:
     """Validate a subject's version, and return its number for a request.
 
     None and "latest" give 0, which means the latest version, or the next one when a schema is added.
@@ -532,7 +532,7 @@ def schema_to_proto(schema: SchemaDefinition) -> pb.Schema:
             raise TypeError(f"a reference is {each!r}; give a SchemaReference")
         check_text(name=each.name, subject=each.subject)
         message.references.add(
-            name=each.name, subject=each.subject, version=_version_number(each.version)
+            name=each.name, subject=each.subject, version=_checked_version_number(each.version)
         )
     return message
 

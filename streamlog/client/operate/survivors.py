@@ -20,7 +20,7 @@ ANSWER_TIMEOUT_S: Final = 5.0
 
 
 @dataclass(frozen=True, slots=True)
-class Survivor:
+class SurvivingReplica:
     """A replica that survived the loss of its majority, and is a candidate for a forced recovery."""
 
     node_id: int
@@ -45,7 +45,7 @@ class Survivor:
         return f"last term {self.end_term}, end {self.end_offset}"
 
 
-def _rank(survivor: Survivor) -> tuple[int, int, int]:
+def _log_completeness_key(survivor: SurvivingReplica) -> tuple[int, int, int]:
     return *survivor.position, survivor.end_slot
 
 
@@ -53,36 +53,38 @@ def _rank(survivor: Survivor) -> tuple[int, int, int]:
 class SurvivorComparison:
     """The replica chosen for a forced recovery, together with the other nodes' replicas to compare."""
 
-    chosen: Survivor
-    others: tuple[Survivor, ...] = ()
+    chosen: SurvivingReplica
+    others: tuple[SurvivingReplica, ...] = ()
     unusable_nodes: tuple[tuple[int, str], ...] = ()
     """The node id of each group member whose log cannot be used, with the reason."""
     silent_node_ids: tuple[int, ...] = ()
     """The nodes that did not answer, and so may have any log."""
 
-    def ranked(self) -> list[Survivor]:
+    def replicas_best_first(self) -> list[SurvivingReplica]:
         """Return the surviving replicas, most complete log first. The chosen replica wins a tie."""
-        return sorted((self.chosen, *self.others), key=_rank, reverse=True)
+        return sorted((self.chosen, *self.others), key=_log_completeness_key, reverse=True)
 
-    def objection_of(self, other: Survivor) -> str:
+    def reason_not_to_discard(self, other: SurvivingReplica) -> str:
         """Return why it may be unsafe to recover from the chosen replica and discard `other`, or ""."""
         if other.objection:
             return f"its node objects: {other.objection}"
         if not other.end_term and other.end_offset:
             return "its node's version does not report its last term"
-        if _rank(other) > _rank(self.chosen):
+        if _log_completeness_key(other) > _log_completeness_key(self.chosen):
             return f"better than the one on node {self.chosen.node_id}"
         return ""
 
-    def objections(self, passed_over: Collection[int] = ()) -> list[tuple[Survivor, str]]:
+    def replicas_unsafe_to_discard(
+        self, passed_over: Collection[int] = ()
+    ) -> list[tuple[SurvivingReplica, str]]:
         """Return the replicas that it may be unsafe to discard for the chosen one, each with the reason.
 
         The most complete log comes first. The nodes whose ids are in `passed_over` are left out.
         """
         return [
             (each, objection)
-            for each in self.ranked()
-            if each.node_id not in passed_over and (objection := self.objection_of(each))
+            for each in self.replicas_best_first()
+            if each.node_id not in passed_over and (objection := self.reason_not_to_discard(each))
         ]
 
 
@@ -96,7 +98,7 @@ async def find_survivors(
         address: The address of the chosen node, as "host:port".
         ask: A function that makes a dry run at an address. It raises ClientError.
     """
-    chosen = Survivor(
+    chosen = SurvivingReplica(
         planned.survivor.node_id,
         address,
         planned.end_term,
@@ -104,7 +106,7 @@ async def find_survivors(
         "",
         planned.end_slot,
     )
-    others: list[Survivor] = []
+    others: list[SurvivingReplica] = []
     unfit: list[tuple[int, str]] = []
     silent: list[int] = []
     members = {member.node_id for member in planned.left_behind}
@@ -124,7 +126,7 @@ async def find_survivors(
 
 async def _query_survivor(
     planned: Recovery, node: RecoveryNode, ask: Callable[[str], Awaitable[Recovery]]
-) -> Survivor | str | None:
+) -> SurvivingReplica | str | None:
     """Make a dry run of a forced recovery on one node, and return that node's replica.
 
     Return a text with the reason if the node has no usable replica, or None if it does not answer.
@@ -142,9 +144,9 @@ async def _query_survivor(
             slot = int(error.metadata.get("end_slot", 0))
         except (KeyError, ValueError):
             return error.message
-        return Survivor(node.node_id, node.address, term, end, error.message, slot)
+        return SurvivingReplica(node.node_id, node.address, term, end, error.message, slot)
     if (recovery.cluster_id, recovery.group_id) != (planned.cluster_id, planned.group_id):
         return None  # another cluster's node has the address now
-    return Survivor(
+    return SurvivingReplica(
         node.node_id, node.address, recovery.end_term, recovery.end_offset, "", recovery.end_slot
     )

@@ -8,7 +8,7 @@ from typing import Final
 
 from streamlog.client.arguments import check_text, checked_int
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
-from streamlog.client.connections.connection import all_pages
+from streamlog.client.connections.connection import fetch_all_pages
 from streamlog.client.operate.views import dataclass_from_proto
 from streamlog.client.queues.calls import COORDINATOR_WAIT_MS
 from streamlog.v1 import transaction_admin_service_pb2 as pb
@@ -103,7 +103,7 @@ class TransactionAbort:
     aborted: bool
 
 
-class TransactionOperations:
+class TransactionAdminMethods:
     """The methods of `Admin` for transactions."""
 
     _metadata: ClusterMetadata
@@ -126,7 +126,9 @@ class TransactionOperations:
             idempotent=True,
             wait_ms=COORDINATOR_WAIT_MS,
         )
-        found = (each for page in await all_pages(request, call) for each in page.transactions)
+        found = (
+            each for page in await fetch_all_pages(request, call) for each in page.transactions
+        )
         return sorted(map(_listing_from_proto, found), key=lambda each: each.transactional_id)
 
     async def describe_transaction(self, transactional_id: str) -> TransactionDescription:

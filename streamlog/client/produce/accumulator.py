@@ -28,14 +28,14 @@ from streamlog.client.produce.partition_queue import OutgoingRecordBatch, Partit
 from streamlog.client.produce.record_encoder import timestamp_field
 from streamlog.client.transport import ClientClock
 from streamlog.model.errors import RESOURCE_EXHAUSTED
-from streamlog.model.time_units import check_timestamp
+from streamlog.model.time_units import check_timestamp_unit
 
 RESERVATION_BYTES_MIN: Final = 1024
 """The first reservation. It is also about the size of a batch's own objects."""
 RESERVATION_BYTES_MAX: Final = 16 * 1024
 
 
-class Accumulator:
+class BatchAccumulator:
     """Manages a producer's record batches: their memory, their linger time, and when they are complete.
 
     All batches together reserve at most `buffer_bytes`. Sealing a batch queues it for sending.
@@ -54,18 +54,18 @@ class Accumulator:
         self.batch_bytes = batch_bytes
         self.buffer_bytes = buffer_bytes
         self.reserved_bytes = 0
-        self.accepted_at_ms: float | None = None
+        self.replayed_record_accepted_ms: float | None = None
         """When the records that are now being moved into batches were accepted, or otherwise None.
 
         Such records waited for their topic's metadata, and are never refused for lack of memory.
         """
         self.clock = clock
         self._linger_ms = linger_ms
-        self._on_sealed = on_sealed
-        self._on_overdue = on_overdue
-        self._lingering: OrderedDict[PartitionQueue, None] = OrderedDict()
+        self._on_batch_sealed = on_sealed
+        self._on_linger_expired = on_overdue
+        self._lingering_partitions: OrderedDict[PartitionQueue, None] = OrderedDict()
         """The partitions whose open batch is within its linger time, oldest first."""
-        self._unresolved: dict[OutgoingRecordBatch, None] = {}
+        self._unacknowledged_batches: dict[OutgoingRecordBatch, None] = {}
         self._linger_timer: asyncio.Handle | None = None
         self._room_available: asyncio.Future[None] | None = None
         self._next_reservation_bytes = RESERVATION_BYTES_MAX
@@ -78,16 +78,20 @@ class Accumulator:
         """
         now_ms = self.clock.wall_ms()
         if timestamp_ms is not None:
-            check_timestamp(timestamp_ms, now_ms)
+            check_timestamp_unit(timestamp_ms, now_ms)
         first_ms = now_ms if timestamp_ms is None else timestamp_ms
-        since_ms = self.clock.monotonic_ms() if self.accepted_at_ms is None else self.accepted_at_ms
+        since_ms = (
+            self.clock.monotonic_ms()
+            if self.replayed_record_accepted_ms is None
+            else self.replayed_record_accepted_ms
+        )
         batch = OutgoingRecordBatch(queue, since_ms, first_ms)
         batch.default_timestamp_ms = now_ms
         batch.default_timestamp_field = timestamp_field(now_ms - first_ms)
-        self._reserve(batch, min(RESERVATION_BYTES_MIN, self._full_bytes(queue)))
+        self._reserve_for_batch(batch, min(RESERVATION_BYTES_MIN, self._full_batch_bytes(queue)))
         queue.open_batch = batch
-        self._lingering[queue] = None
-        self._unresolved[batch] = None
+        self._lingering_partitions[queue] = None
+        self._unacknowledged_batches[batch] = None
         if self._linger_timer is None:
             self._start_linger_timer(self._linger_ms)
         return batch
@@ -98,7 +102,7 @@ class Accumulator:
         An empty batch accepts any record. A record that is larger than a full batch is therefore sent
         alone, and if it is too large even when compressed, it fails alone. Raises BufferFull.
         """
-        full_bytes = self._full_bytes(batch.queue)
+        full_bytes = self._full_batch_bytes(batch.queue)
         needed_bytes = step_bytes = size_bytes - batch.reserved_bytes
         if size_bytes <= full_bytes:
             step_bytes = max(min(batch.reserved_bytes, RESERVATION_BYTES_MAX), needed_bytes)
@@ -106,7 +110,7 @@ class Accumulator:
         elif batch.count:
             return False
         step_bytes = max(needed_bytes, min(step_bytes, self.buffer_bytes - batch.reserved_bytes))
-        self._reserve(batch, step_bytes)
+        self._reserve_for_batch(batch, step_bytes)
         return True
 
     def seal(self, queue: PartitionQueue) -> None:
@@ -114,36 +118,36 @@ class Accumulator:
         batch = queue.open_batch
         queue.open_batch = None
         queue.overdue = False
-        self._lingering.pop(queue, None)
+        self._lingering_partitions.pop(queue, None)
         if batch is None:
             return
         if not batch.count:  # The batch was opened, but its record was refused.
             self.release(batch)
             return
         queue.waiting.append(batch)
-        self._on_sealed(queue)
+        self._on_batch_sealed(queue)
 
     def add_complete_batch(self, batch: OutgoingRecordBatch, size_bytes: int) -> None:
         """Reserve memory for a complete batch built elsewhere, and queue it. Raises BufferFull."""
-        self._reserve(batch, size_bytes)
-        self._unresolved[batch] = None
+        self._reserve_for_batch(batch, size_bytes)
+        self._unacknowledged_batches[batch] = None
         self.seal(batch.queue)  # Earlier records must be sent first.
         batch.queue.waiting.append(batch)
-        self._on_sealed(batch.queue)
+        self._on_batch_sealed(batch.queue)
 
     def seal_all(self) -> None:
         """Close every partition's open batch to further records, and queue it for sending."""
-        for batch in self.unresolved_batches():
+        for batch in self.unacknowledged_batches():
             if batch is batch.queue.open_batch:
                 self.seal(batch.queue)
 
-    def unresolved_batches(self) -> list[OutgoingRecordBatch]:
+    def unacknowledged_batches(self) -> list[OutgoingRecordBatch]:
         """Return the batches that are neither acknowledged nor failed, oldest first."""
-        return list(self._unresolved)
+        return list(self._unacknowledged_batches)
 
     def release(self, batch: OutgoingRecordBatch) -> None:
         """Free the buffer memory of a batch that was acknowledged, has failed, or stayed empty."""
-        if self._unresolved.pop(batch, batch) is None:
+        if self._unacknowledged_batches.pop(batch, batch) is None:
             self.give(batch.reserved_bytes)
 
     def reserve_bytes(self, size_bytes: int) -> None:
@@ -175,11 +179,11 @@ class Accumulator:
             self._linger_timer.cancel()
             self._linger_timer = None
 
-    def _full_bytes(self, queue: PartitionQueue) -> int:
+    def _full_batch_bytes(self, queue: PartitionQueue) -> int:
         """Return the content size at which a batch of this partition is full."""
         return min(self.batch_bytes, queue.content_bytes_max)
 
-    def _reserve(self, batch: OutgoingRecordBatch, step_bytes: int) -> None:
+    def _reserve_for_batch(self, batch: OutgoingRecordBatch, step_bytes: int) -> None:
         # Sealing an empty batch returns its memory, so the next attempt needs that again.
         wanted_bytes = step_bytes if batch.count else step_bytes + batch.reserved_bytes
         self._check_room(step_bytes, wanted_bytes)
@@ -193,14 +197,17 @@ class Accumulator:
         the memory that the caller will need when it tries again, and `wait_for_room` waits for that
         much.
         """
-        if self.reserved_bytes + step_bytes > self.buffer_bytes and self.accepted_at_ms is None:
+        if (
+            self.reserved_bytes + step_bytes > self.buffer_bytes
+            and self.replayed_record_accepted_ms is None
+        ):
             if wanted_bytes > self.buffer_bytes:
                 message = (
                     f"a record needs {wanted_bytes} bytes, but buffer_bytes is {self.buffer_bytes}"
                 )
                 raise ValueError(message)
-            while self._lingering:  # Open batches must be sent to free their memory.
-                self._end_linger(next(iter(self._lingering)))
+            while self._lingering_partitions:  # Open batches must be sent to free their memory.
+                self._end_linger(next(iter(self._lingering_partitions)))
             self._next_reservation_bytes = max(wanted_bytes, RESERVATION_BYTES_MAX)
             raise BufferFull(
                 f"{self.reserved_bytes} bytes of records are not acknowledged yet; "
@@ -213,16 +220,16 @@ class Accumulator:
     def _start_linger_timer(self, delay_ms: float) -> None:
         loop = asyncio.get_running_loop()
         if delay_ms <= 0:
-            self._linger_timer = loop.call_soon(self._on_linger)
+            self._linger_timer = loop.call_soon(self._on_linger_timer)
         else:
-            self._linger_timer = loop.call_later(delay_ms / 1000, self._on_linger)
+            self._linger_timer = loop.call_later(delay_ms / 1000, self._on_linger_timer)
 
-    def _on_linger(self) -> None:
+    def _on_linger_timer(self) -> None:
         """Pass the open batches whose `linger_ms` is over, or ends within 1 ms, to the sender."""
         self._linger_timer = None
         due_ms = self.clock.monotonic_ms() - self._linger_ms + 1.0
-        while self._lingering:
-            queue = next(iter(self._lingering))
+        while self._lingering_partitions:
+            queue = next(iter(self._lingering_partitions))
             batch = queue.open_batch
             if batch is not None and batch.created_ms > due_ms:
                 self._start_linger_timer(batch.created_ms - due_ms + 1.0)
@@ -233,6 +240,6 @@ class Accumulator:
         if queue.open_batch is None or not queue.open_batch.count:
             self.seal(queue)
             return
-        del self._lingering[queue]
+        del self._lingering_partitions[queue]
         queue.overdue = True
-        self._on_overdue(queue)
+        self._on_linger_expired(queue)

@@ -13,15 +13,15 @@ from typing import Final, Protocol, runtime_checkable
 
 import zstandard
 
-from streamlog.client.callbacks import log_failure
+from streamlog.client.callbacks import log_callback_failure
 from streamlog.client.produce.partition_queue import OutgoingRecordBatch
 from streamlog.client.produce.record_encoder import (
     OFFSET_FIELDS,
     check_timestamp,
     encode_headers,
     encode_record,
+    encode_varint_cached,
     header_pairs,
-    length_prefix,
     timestamp_field,
     wrong_type_error,
 )
@@ -99,7 +99,7 @@ class ZstdCompressor:
         return self._context.compress(content)
 
 
-class BatchBuilder:
+class BatchPayloadBuilder:
     """Compresses the records of a producer's batches into their payloads.
 
     If the compressor fails, the payload is sent uncompressed.
@@ -122,7 +122,7 @@ class BatchBuilder:
                 made = self._compressor.compress(content)
                 compressed = made if isinstance(made, bytes | Awaitable) else b"%b" % made
             except Exception:
-                log_failure(self._compressor.compress)
+                log_callback_failure(self._compressor.compress)
         if isinstance(compressed, bytes):
             self._set_smaller_payload(batch, content, compressed)
             return None
@@ -143,7 +143,7 @@ class BatchBuilder:
             task = asyncio.current_task()
             if task is not None and task.cancelling():
                 raise
-            log_failure(self._compressor.compress)
+            log_callback_failure(self._compressor.compress)
         self._set_smaller_payload(batch, content, compressed)
 
     def _set_smaller_payload(
@@ -156,7 +156,7 @@ class BatchBuilder:
         batch.is_compressing = False
 
 
-def frame_header(batch: OutgoingRecordBatch, routing_epoch: int) -> bytes:
+def encode_batch_header(batch: OutgoingRecordBatch, routing_epoch: int) -> bytes:
     """Serialize a batch as a protobuf `RecordBatch`, up to but without the bytes of its payload."""
     payload = batch.payload
     assert payload is not None
@@ -177,7 +177,7 @@ def frame_header(batch: OutgoingRecordBatch, routing_epoch: int) -> bytes:
         header.base_sequence = batch.base_sequence
     header.format_and_flags = flags
     header.payload_crc32c = payload_crc32c(header, payload)
-    return header.SerializeToString() + _PAYLOAD_TAG + length_prefix(len(payload))
+    return header.SerializeToString() + _PAYLOAD_TAG + encode_varint_cached(len(payload))
 
 
 def encode_produce_entry(batch: OutgoingRecordBatch, request_id: int) -> tuple[bytes, bytes]:
@@ -186,8 +186,13 @@ def encode_produce_entry(batch: OutgoingRecordBatch, request_id: int) -> tuple[b
     payload = batch.payload
     assert header is not None
     assert payload is not None
-    fields = b"\x08" + length_prefix(request_id) + b"\x10" + length_prefix(batch.queue.topic_id)
+    fields = (
+        b"\x08"
+        + encode_varint_cached(request_id)
+        + b"\x10"
+        + encode_varint_cached(batch.queue.topic_id)
+    )
     if batch.expected_end_offset is not None:
-        fields += b"\x18" + length_prefix(batch.expected_end_offset)
-    fields += b"\x22" + length_prefix(len(header) + len(payload)) + header
-    return _ENTRY_TAG + length_prefix(len(fields) + len(payload)) + fields, payload
+        fields += b"\x18" + encode_varint_cached(batch.expected_end_offset)
+    fields += b"\x22" + encode_varint_cached(len(header) + len(payload)) + header
+    return _ENTRY_TAG + encode_varint_cached(len(fields) + len(payload)) + fields, payload

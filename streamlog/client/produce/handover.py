@@ -49,9 +49,9 @@ class CrossThreadSendQueue:
         self._call_soon = call_soon
         self._max_block_s = None if max_block_ms is None else max_block_ms / 1_000
         self._waiting: deque[QueuedSend] = deque()
-        self._being_sent: deque[QueuedSend] = deque()
+        self._sends_in_progress: deque[QueuedSend] = deque()
         """The records that are being passed to the producer. Only the loop's thread accesses them."""
-        self._lost_count = 0
+        self._failed_record_count = 0
         """The number of records without a callback that failed here since the last report."""
         self._first_error: ClientError | None = None
         self._room_condition = threading.Condition()
@@ -74,7 +74,9 @@ class CrossThreadSendQueue:
                 )
             self._append(send, on_delivery)
 
-    def put_failed(self, error: Exception, on_delivery: DeliveryCallback | None) -> None:
+    def put_serialization_error(
+        self, error: Exception, on_delivery: DeliveryCallback | None
+    ) -> None:
         """Queue a record's serialization error, so that it is reported like a failed delivery.
 
         Raises BufferFull if the queue stays full for `max_block_ms`.
@@ -91,8 +93,8 @@ class CrossThreadSendQueue:
 
     async def flush(self) -> None:
         """Wait until all earlier records are acknowledged. Raises RecordsLost."""
-        await self._wait_until_handed_over()
-        await self._await_and_raise_losses(self._producer.flush())
+        await self._wait_until_drained()
+        await self._await_and_raise_if_records_lost(self._producer.flush())
 
     async def close(self, timeout_ms: float | None = None) -> None:
         """Pass the remaining records to the producer, and close it. Raises RecordsLost."""
@@ -100,13 +102,13 @@ class CrossThreadSendQueue:
         until_s = None if timeout_ms is None else now_s() + timeout_ms / 1_000
         try:
             async with asyncio.timeout_at(until_s):
-                await self._wait_until_handed_over()
+                await self._wait_until_drained()
         except TimeoutError:
             await self._fail_remaining()
         left_ms = None if until_s is None else max(until_s - now_s(), 0.0) * 1_000
-        await self._await_and_raise_losses(self._producer.close(left_ms))
+        await self._await_and_raise_if_records_lost(self._producer.close(left_ms))
 
-    async def _wait_until_handed_over(self) -> None:
+    async def _wait_until_drained(self) -> None:
         """Wait until the producer has all records that are queued now."""
         passed = asyncio.Event()
         with self._room_condition:
@@ -118,16 +120,16 @@ class CrossThreadSendQueue:
         if self._task is not None:
             self._task.cancel()
             await asyncio.wait([self._task])
-        for _, on_delivery in (*self._being_sent, *self._waiting):
+        for _, on_delivery in (*self._sends_in_progress, *self._waiting):
             self._report_failure(closed_error("producer"), on_delivery)
 
-    async def _await_and_raise_losses(self, ending: Awaitable[None]) -> None:
+    async def _await_and_raise_if_records_lost(self, ending: Awaitable[None]) -> None:
         """Await the producer's `flush` or `close`, and raise RecordsLost if any records have failed.
 
         The error also counts the records that failed in this queue, before they reached the producer.
         """
-        lost = self._lost_count
-        self._lost_count = 0
+        lost = self._failed_record_count
+        self._failed_record_count = 0
         first_error = self._first_error
         self._first_error = None
         try:
@@ -147,16 +149,16 @@ class CrossThreadSendQueue:
                 if not self._waiting:
                     self._is_task_running = False
                     return
-                self._being_sent = self._waiting
+                self._sends_in_progress = self._waiting
                 self._waiting = deque()
                 self._room_condition.notify_all()
-            while self._being_sent:
-                send, on_delivery = self._being_sent[0]
+            while self._sends_in_progress:
+                send, on_delivery = self._sends_in_progress[0]
                 try:
                     await self._send_when_room(send)
                 except Exception as error:  # For example, the record is too large.
                     self._report_failure(as_client_error(error), on_delivery)
-                self._being_sent.popleft()
+                self._sends_in_progress.popleft()
             await asyncio.sleep(0)
 
     async def _send_when_room(self, send: Callable[[], None]) -> None:
@@ -171,7 +173,7 @@ class CrossThreadSendQueue:
         if on_delivery is not None:
             call_and_log_errors(on_delivery, None, error)
         else:
-            self._lost_count += 1
+            self._failed_record_count += 1
             self._first_error = self._first_error or error
 
 

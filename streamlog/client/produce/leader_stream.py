@@ -22,7 +22,7 @@ from streamlog.client.connections.connection import (
     NodeHandshake,
     receive_until_closed,
 )
-from streamlog.client.errors import ClientError, ConnectionLost, from_transport
+from streamlog.client.errors import ClientError, ConnectionLost, error_from_transport
 from streamlog.client.produce.batch_builder import encode_produce_entry
 from streamlog.client.produce.partition_queue import OutgoingRecordBatch, PartitionQueue
 from streamlog.client.tasks import Tasks
@@ -38,7 +38,7 @@ MESSAGE_BYTES_TARGET: Final = 1024 * 1024
 """The target size of a message. It keeps the first batches from waiting for many later ones."""
 
 
-class StreamOwner(Protocol):
+class LeaderStreamOwner(Protocol):
     """The interface through which a `LeaderStream` gets batches and reports their outcomes."""
 
     def next_batch(
@@ -47,7 +47,7 @@ class StreamOwner(Protocol):
         """Mark the partition's next batch as in flight and return it, or None if none may be sent now."""
         ...
 
-    def on_result(self, batch: OutgoingRecordBatch, result: ProduceResult) -> None:
+    def on_batch_result(self, batch: OutgoingRecordBatch, result: ProduceResult) -> None:
         """Handle a leader's acknowledgement or error for a batch."""
         ...
 
@@ -59,7 +59,7 @@ class StreamOwner(Protocol):
         """Handle batches whose stream ended before their results arrived."""
         ...
 
-    def on_unreachable(self, queues: Sequence[PartitionQueue], error: ClientError) -> None:
+    def on_leader_unreachable(self, queues: Sequence[PartitionQueue], error: ClientError) -> None:
         """Handle partitions for which no stream could be opened. Nothing was sent."""
         ...
 
@@ -68,7 +68,7 @@ class StreamOwner(Protocol):
         ...
 
 
-class _OpenStream:
+class _ProduceCall:
     """One open gRPC Produce call to a leader, with the batches that it has not answered yet."""
 
     def __init__(self, call: TransportStream, limits: NodeHandshake) -> None:
@@ -95,7 +95,7 @@ class LeaderStream:
     def __init__(
         self,
         connection: NodeConnection,
-        owner: StreamOwner,
+        owner: LeaderStreamOwner,
         clock: ClientClock,
         transactional_id: str = "",
     ) -> None:
@@ -104,10 +104,10 @@ class LeaderStream:
         self._owner = owner
         self._clock = clock
         self._ready_partitions: OrderedDict[PartitionQueue, None] = OrderedDict()
-        self._wake = asyncio.Event()
-        self._open_stream: _OpenStream | None = None
+        self._sender_wakeup = asyncio.Event()
+        self._open_stream: _ProduceCall | None = None
         self._next_request_id = 1
-        self._request_suffix = ProduceRequest(
+        self._encoded_request_options = ProduceRequest(
             report_throttling=True, transactional_id=transactional_id
         ).SerializeToString()
         """The fields of a request that follow its entries."""
@@ -117,7 +117,7 @@ class LeaderStream:
     def submit(self, queue: PartitionQueue) -> None:
         """Note that a partition has batches for this leader."""
         self._ready_partitions[queue] = None
-        self._wake.set()
+        self._sender_wakeup.set()
 
     @property
     def has_backlog(self) -> bool:
@@ -125,7 +125,7 @@ class LeaderStream:
         unanswered = 0 if self._open_stream is None else len(self._open_stream.unanswered)
         return unanswered + len(self._ready_partitions) >= UNANSWERED_BATCHES_MAX
 
-    def take_unsent(self) -> list[PartitionQueue]:
+    def take_partitions_to_reroute(self) -> list[PartitionQueue]:
         """Remove and return the partitions that wait for this leader, so that they can be rerouted.
 
         Return [] if a call to the leader is open.
@@ -166,8 +166,8 @@ class LeaderStream:
 
     async def _send_loop(self) -> None:
         while True:
-            await self._wake.wait()
-            self._wake.clear()
+            await self._sender_wakeup.wait()
+            self._sender_wakeup.clear()
             while self._ready_partitions:
                 stream = await self._ensure_open()
                 if stream is None:
@@ -179,22 +179,22 @@ class LeaderStream:
                     for message in messages:
                         await stream.call.send(message)
                 except TransportError as error:
-                    self._on_stream_lost(stream, from_transport(error, self.address))
+                    self._on_stream_lost(stream, error_from_transport(error, self.address))
 
-    async def _ensure_open(self) -> _OpenStream | None:
+    async def _ensure_open(self) -> _ProduceCall | None:
         if self._open_stream is not None:
             return self._open_stream
         try:
             limits = await self._connection.ready()
             call = await self._connection.stream(LOG_SERVICE + "Produce")
         except ClientError as error:
-            self._owner.on_unreachable(self.take_unsent(), error)
+            self._owner.on_leader_unreachable(self.take_partitions_to_reroute(), error)
             return None
-        stream = self._open_stream = _OpenStream(call, limits)
+        stream = self._open_stream = _ProduceCall(call, limits)
         self._tasks.start(self._receive_loop(stream))
         return stream
 
-    def _build_requests(self, stream: _OpenStream) -> list[bytes]:
+    def _build_requests(self, stream: _ProduceCall) -> list[bytes]:
         """Build the next ProduceRequest, taking one batch from each partition in turn.
 
         The result has two messages if the last batch would make one too large for the node.
@@ -214,38 +214,38 @@ class LeaderStream:
             self._next_request_id += 1
             head, payload = encode_produce_entry(batch, request_id)
             if parts and size_bytes + len(head) + len(payload) > stream.limits.message_bytes_max:
-                messages.append(b"".join([*parts, self._request_suffix]))
+                messages.append(b"".join([*parts, self._encoded_request_options]))
                 parts.clear()
             parts += (head, payload)
             size_bytes += len(head) + len(payload)
             stream.unanswered[request_id] = batch
             stream.unanswered_bytes += len(payload)
-        return [*messages, b"".join([*parts, self._request_suffix])] if parts else []
+        return [*messages, b"".join([*parts, self._encoded_request_options])] if parts else []
 
     # Receiving -----------------------------------------------------------------------------
 
-    async def _receive_loop(self, stream: _OpenStream) -> None:
+    async def _receive_loop(self, stream: _ProduceCall) -> None:
         take = partial(self._on_response, stream)
         why = await receive_until_closed(
             stream.call, self._connection, ProduceResponse, take, lambda: bool(stream.unanswered)
         )
         self._on_stream_lost(stream, why)
 
-    def _on_response(self, stream: _OpenStream, response: ProduceResponse, _: int) -> None:
+    def _on_response(self, stream: _ProduceCall, response: ProduceResponse, _: int) -> None:
         oldest = next(iter(stream.unanswered), None)
         for result in response.results:
             batch = stream.unanswered.pop(result.request_id, None)
             if batch is not None:
                 stream.unanswered_bytes -= len(batch.payload or b"")
-                self._owner.on_result(batch, result)
+                self._owner.on_batch_result(batch, result)
         if response.throttled_ms:
             self._owner.on_throttled(self.address, response.throttled_ms)
         if response.throttled_ms or oldest not in stream.unanswered:
             stream.last_progress_ms = self._clock.monotonic_ms()
         if self._ready_partitions:
-            self._wake.set()
+            self._sender_wakeup.set()
 
-    def _on_stream_lost(self, stream: _OpenStream, error: ClientError) -> None:
+    def _on_stream_lost(self, stream: _ProduceCall, error: ClientError) -> None:
         if stream.is_lost:
             return
         stream.is_lost = True
@@ -264,4 +264,4 @@ class LeaderStream:
                 retry_after_ms=error.retry_after_ms,
             )
             self._owner.on_lost(batches, lost)
-        self._wake.set()
+        self._sender_wakeup.set()

@@ -9,7 +9,7 @@ from __future__ import annotations
 from datetime import datetime
 
 from streamlog.client.arguments import check_functions, checked_expiry_ms, checked_partition_number
-from streamlog.client.produce.accumulator import Accumulator
+from streamlog.client.produce.accumulator import BatchAccumulator
 from streamlog.client.produce.partition_queue import (
     DeliveryCallback,
     OutgoingRecordBatch,
@@ -58,7 +58,7 @@ class RecordWithIdOrExpiry:
         except TypeError:
             raise wrong_type_error(key, value) from None
         self.partition = None if partition is None else checked_partition_number(partition)
-        self.record_id = None if record_id is None else _checked_id(record_id)
+        self.record_id = None if record_id is None else _checked_record_id(record_id)
         self.on_delivery = on_delivery
         self._timestamp_ms = None if timestamp_ms is None else check_timestamp(timestamp_ms)
         self._headers = b"" if headers is None else encode_headers(headers)
@@ -70,14 +70,14 @@ class RecordWithIdOrExpiry:
         self._id_and_expiry_fields = marks.SerializeToString()
         self.size_bytes = len(self._encode(0, 0))
 
-    def add_to(self, queue: PartitionQueue, accumulator: Accumulator) -> None:
+    def add_to(self, queue: PartitionQueue, accumulator: BatchAccumulator) -> None:
         """Add the record after all earlier records of the partition. Raises BufferFull."""
         stamp_ms = accumulator.clock.wall_ms() if self._timestamp_ms is None else self._timestamp_ms
         batch = queue.open_batch
         if self.record_id:
             accumulator.seal(queue)
             last = queue.waiting[-1] if queue.waiting else None
-            batch = last if last and last.has_ids and last.payload is None else None
+            batch = last if last and last.has_record_ids and last.payload is None else None
         if batch is None or not self._try_append(batch, stamp_ms, accumulator):
             accumulator.seal(queue)
             self._try_append(accumulator.open(queue, stamp_ms), stamp_ms, accumulator)
@@ -85,7 +85,7 @@ class RecordWithIdOrExpiry:
                 accumulator.seal(queue)
 
     def _try_append(
-        self, batch: OutgoingRecordBatch, stamp_ms: int, accumulator: Accumulator
+        self, batch: OutgoingRecordBatch, stamp_ms: int, accumulator: BatchAccumulator
     ) -> bool:
         """Add this record to a batch and return True, or return False if the batch is full.
 
@@ -111,7 +111,7 @@ class RecordWithIdOrExpiry:
         return encode_record(self.key, self._value, tail, self._headers + OFFSET_FIELDS[index])
 
 
-def _checked_id(record_id: object) -> bytes:
+def _checked_record_id(record_id: object) -> bytes:
     if not isinstance(record_id, str | BYTES_LIKE):
         raise TypeError(f"record_id is of type {type(record_id).__name__}; give bytes or a str")
     encoded = record_id.encode() if isinstance(record_id, str) else to_bytes(record_id)

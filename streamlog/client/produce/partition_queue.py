@@ -125,7 +125,7 @@ class OutgoingRecordBatch:
         self.max_timestamp_ms = self.default_timestamp_ms = self.first_timestamp_ms
 
     @property
-    def has_ids(self) -> bool:
+    def has_record_ids(self) -> bool:
         """Whether the records have ids for deduplication."""
         return bool(self.flags & DEDUPLICATE)
 
@@ -170,19 +170,19 @@ class PartitionQueue:
             and not self.is_recovering
             and not self.blocked
             and len(self.in_flight) < self.max_in_flight
-            and not (self.in_flight and (self.last_batch_had_ids or self.waiting[0].has_ids))
+            and not (self.in_flight and (self.last_batch_had_ids or self.waiting[0].has_record_ids))
         )
 
     @property
-    def may_seal(self) -> bool:
+    def should_seal_open_batch(self) -> bool:
         """Whether to close the open batch for sending, as its `linger_ms` is over and it is next."""
         return self.overdue and not self.waiting and len(self.in_flight) < self.max_in_flight
 
-    def take_next(self, now_ms: float) -> OutgoingRecordBatch:
+    def take_next_batch(self, now_ms: float) -> OutgoingRecordBatch:
         """Put the next batch in flight, and give it a sequence number if it has none."""
         batch = self.waiting.popleft()
         if self.idempotent and batch.base_sequence == NO_SEQUENCE:
-            if self.identity is not None and (batch.has_ids or self.last_batch_had_ids):
+            if self.identity is not None and (batch.has_record_ids or self.last_batch_had_ids):
                 # An epoch that wraps is fenced, which leads to a new producer id.
                 epoch = (self.identity.producer_epoch + 1) % SEQUENCE_MODULUS
                 self.identity = self.identity._replace(producer_epoch=epoch)
@@ -190,7 +190,7 @@ class PartitionQueue:
             batch.base_sequence = self.next_sequence
             self.next_sequence = (self.next_sequence + batch.count) % SEQUENCE_MODULUS
             batch.frame_header = None
-        self.last_batch_had_ids = batch.has_ids
+        self.last_batch_had_ids = batch.has_record_ids
         batch.attempts += 1
         batch.earlier_error = batch.last_error
         batch.last_error = None
@@ -209,7 +209,7 @@ class PartitionQueue:
         self.in_flight.remove(batch)
         self.backoff.reset()
         self.unknown_since_ms = None
-        return self._is_recovery_due()
+        return self._is_requeue_due()
 
     def on_failed(self, batch: OutgoingRecordBatch, error: ClientError) -> bool:
         """Note that a batch failed or its answer was lost, and return whether to call `recover` now.
@@ -221,13 +221,13 @@ class PartitionQueue:
         batch.last_error = error
         batch.indefinite = batch.indefinite or error.indefinite
         self.is_recovering = True
-        return self._is_recovery_due()
+        return self._is_requeue_due()
 
     def _mark_answered(self, batch: OutgoingRecordBatch) -> None:
         batch.is_unanswered = False
         self.unanswered_count -= 1
 
-    def _is_recovery_due(self) -> bool:
+    def _is_requeue_due(self) -> bool:
         return self.is_recovering and self.unanswered_count == 0
 
     def recover(self) -> list[tuple[OutgoingRecordBatch, ClientError]]:
@@ -239,7 +239,7 @@ class PartitionQueue:
         order = list(self.in_flight)
         self.in_flight.clear()
         self.is_recovering = False
-        lost = self._continue_under_new_identity(order)
+        lost = self._drop_producer_id_if_broken(order)
         if self.identity is not None:
             self._clear_unstored_sequences(order)
         self.waiting.extendleft(reversed([batch for batch in order if not batch.is_resolved]))
@@ -282,7 +282,7 @@ class PartitionQueue:
                 batch.base_sequence = NO_SEQUENCE
                 batch.frame_header = None
 
-    def _continue_under_new_identity(
+    def _drop_producer_id_if_broken(
         self, order: list[OutgoingRecordBatch]
     ) -> list[tuple[OutgoingRecordBatch, ClientError]]:
         """Give up the producer id if the oldest failed batch hit a sequence gap or was fenced.
@@ -290,7 +290,7 @@ class PartitionQueue:
         Return the batches that must not be retried under a new id, with their errors.
         """
         head = next((batch for batch in order if not batch.is_resolved), None)
-        if head is None or not self._is_identity_broken(head.last_error):
+        if head is None or not self._needs_new_producer_id(head.last_error):
             return []
         lost: list[tuple[OutgoingRecordBatch, ClientError]] = []
         order.extend(self.waiting)
@@ -310,7 +310,7 @@ class PartitionQueue:
         order[:] = [batch for batch in order if id(batch) not in lost_batches]
         return lost
 
-    def _is_identity_broken(self, error: ClientError | None) -> bool:
+    def _needs_new_producer_id(self, error: ClientError | None) -> bool:
         return error is not None and error.reason in (
             Reason.OUT_OF_ORDER_SEQUENCE.name,
             Reason.PRODUCER_FENCED.name,

@@ -46,9 +46,9 @@ from streamlog.client.errors import (
     closed_error,
 )
 from streamlog.client.loop_guard import LoopGuard
-from streamlog.client.produce.accumulator import Accumulator
+from streamlog.client.produce.accumulator import BatchAccumulator
 from streamlog.client.produce.batch_builder import (
-    BatchBuilder,
+    BatchPayloadBuilder,
     Compressor,
     ZstdCompressor,
     add_record,
@@ -72,19 +72,19 @@ from streamlog.client.produce.record_encoder import (
 from streamlog.client.produce.record_forms import (
     RecordParts,
     Sendable,
-    parts_of,
-    with_record_context,
+    unpack_record,
+    with_failed_record_note,
 )
 from streamlog.client.produce.sender import LostRecordCount, ProducerSender, SendPolicy
 from streamlog.client.produce.topic_writer import Partitioner, TopicWriter, batch_too_large_error
 from streamlog.client.produce.topic_writers import TopicWriters
-from streamlog.client.produce.unloaded_topic import YIELD_EVERY_RECORDS, UnloadedTopic
+from streamlog.client.produce.unloaded_topic import YIELD_EVERY_RECORDS, UnloadedTopicBuffer
 from streamlog.client.security import Security
 from streamlog.client.tracing_option import environment_with_tracing, tracing_of
 from streamlog.client.transport import Environment
 from streamlog.client.unclosed import report_at_exit
 from streamlog.model.partitioning import default_partitioner
-from streamlog.model.time_units import PLAUSIBLE_FROM_MS, PLAUSIBLE_UNTIL_MS, check_timestamp
+from streamlog.model.time_units import PLAUSIBLE_FROM_MS, PLAUSIBLE_UNTIL_MS, check_timestamp_unit
 
 if TYPE_CHECKING:
     from opentelemetry.trace import TracerProvider
@@ -103,7 +103,7 @@ RECORDS_AFTER_DECLINE: Final = 8
 Serializer = Callable[[Any], bytes]
 
 
-class _Serialized(NamedTuple):
+class _SerializedKeyAndValue(NamedTuple):
     """An already serialized key and value, passed as a record's value so that serializers skip it."""
 
     key: bytes | None
@@ -262,17 +262,17 @@ class Producer:
         self._partitioner = partitioner or default_partitioner
         self._sender = ProducerSender(
             metadata=self._metadata,
-            builder=BatchBuilder(compressor),
+            builder=BatchPayloadBuilder(compressor),
             policy=SendPolicy(delivery_timeout_ms, request_timeout_ms, idempotence),
             offload=compressor is not None and compressor.offloads,
             on_broken=self._on_fatal_error,
         )
-        self._accumulator = Accumulator(
+        self._accumulator = BatchAccumulator(
             clock=environment.clock,
             linger_ms=linger_ms,
             batch_bytes=batch_bytes,
             buffer_bytes=buffer_bytes,
-            on_sealed=self._on_sealed,
+            on_sealed=self._on_batch_sealed,
             on_overdue=self._sender.submit_if_ready,
         )
         self._sender.accumulator = self._accumulator
@@ -285,7 +285,7 @@ class Producer:
             lose=self._sender.count_lost_records,
             on_defect=self._sender.on_defect,
         )
-        self._writers = self._topics.known
+        self._writers_by_topic = self._topics.known
         self._started = False
         self._closed = False
         self._fatal_error: ClientError | None = None
@@ -329,10 +329,10 @@ class Producer:
             self._started = True
             self._loop = asyncio.get_running_loop()
             report_at_exit(self, self._loop)
-            self._metadata.on_change(self._on_metadata)
+            self._metadata.add_refresh_listener(self._on_metadata_refreshed)
             self._sender.start()
             if self._session is not None:
-                self._session.start_pending_calls()
+                self._session.start_coordinator_calls()
 
     async def close(self, timeout_ms: Milliseconds | None = None) -> None:
         """Send the buffered records, wait for their acknowledgements, and disconnect.
@@ -366,7 +366,7 @@ class Producer:
             await self._topics.close(closed_error("producer"))
             await self._sender.close()
             await self._metadata.connections.close()
-        self._raise_losses()
+        self._raise_if_records_lost()
 
     async def __aenter__(self) -> Self:
         await self.start()
@@ -387,7 +387,7 @@ class Producer:
         self._loop = None
         if loop is None or self._closed:
             return
-        lost = self.unacknowledged_records + self._sender.losses.records
+        lost = self.unacknowledged_records + self._sender.lost_records.records
         if lost:
             message = (
                 f"a Producer was not closed, and {lost} of its records were not acknowledged;"
@@ -499,9 +499,9 @@ class Producer:
                 )
                 return span.stored(place)
         if type(timestamp_ms) is int and not PLAUSIBLE_FROM_MS <= timestamp_ms < PLAUSIBLE_UNTIL_MS:
-            check_timestamp(timestamp_ms, self._accumulator.clock.wall_ms())
+            check_timestamp_unit(timestamp_ms, self._accumulator.clock.wall_ms())
         future: asyncio.Future[RecordMetadata] = asyncio.get_running_loop().create_future()
-        writer = self._loaded_writer(topic) or self._unloaded_topic(topic)
+        writer = self._loaded_writer(topic) or self._buffer_for_unloaded_topic(topic)
         if self._has_serializer:
             key, value = self._serialize(key, value)
         if record_id is not None or expires_at_ms is not None:
@@ -593,14 +593,14 @@ class Producer:
                 )
             return
         if type(timestamp_ms) is int and not PLAUSIBLE_FROM_MS <= timestamp_ms < PLAUSIBLE_UNTIL_MS:
-            check_timestamp(timestamp_ms, self._accumulator.clock.wall_ms())
-        writer: TopicWriter | UnloadedTopic | None
+            check_timestamp_unit(timestamp_ms, self._accumulator.clock.wall_ms())
+        writer: TopicWriter | UnloadedTopicBuffer | None
         try:
-            writer = self._writers.get(topic)
+            writer = self._writers_by_topic.get(topic)
         except TypeError:
             writer = None
         if writer is None:
-            writer = self._unloaded_topic(topic)
+            writer = self._buffer_for_unloaded_topic(topic)
         if self._has_serializer:
             key, value = self._serialize(key, value)
         if record_id is not None or expires_at_ms is not None:
@@ -671,7 +671,7 @@ class Producer:
     async def _buffer_many(
         self, topic: str, records: Iterable[Sendable] | AsyncIterator[Sendable], count: int
     ) -> int:
-        writer = self._loaded_writer(topic) or await self._writer_within_max_block(topic)
+        writer = self._loaded_writer(topic) or await self._wait_for_writer_or_buffer(topic)
         send = writer.send_nowait
 
         def between_runs(writer: TopicWriter, records: Sequence[Sendable]) -> Iterator[Sendable]:
@@ -683,7 +683,7 @@ class Producer:
             index = 0
             while index < len(records):
                 stop = index + YIELD_EVERY_RECORDS - 1 - count % YIELD_EVERY_RECORDS
-                end = writer.send_range_compiled(records, index, stop)
+                end = writer.send_many_with_c_codec(records, index, stop)
                 count += end - index
                 # After the codec declines a record, it will probably decline the next ones too.
                 index = end + (1 if end > index else RECORDS_AFTER_DECLINE)
@@ -723,10 +723,10 @@ class Producer:
             where = f"record {count}"
             if not self._sender.is_transactional:
                 where += "; those before it were taken"
-            raise with_record_context(error, where) from error.__cause__
+            raise with_failed_record_note(error, where) from error.__cause__
         return count
 
-    async def _send_one(self, writer: TopicWriter | UnloadedTopic, record: Sendable) -> None:
+    async def _send_one(self, writer: TopicWriter | UnloadedTopicBuffer, record: Sendable) -> None:
         value, key, timestamp_ms, headers = self._serialized_parts(record)
         headers = reusable_headers(headers)
         send = partial(writer.send_nowait, value, key, timestamp_ms=timestamp_ms, headers=headers)
@@ -753,14 +753,14 @@ class Producer:
 
     def _serialized_parts(self, record: Sendable) -> RecordParts:
         """Split a record from `send_many` into key, value, timestamp and headers, and serialize it."""
-        parts = parts_of(record, lists=not self._has_serializer)
+        parts = unpack_record(record, lists=not self._has_serializer)
         if not self._has_serializer:
             return parts
         key, value = self._serialize(parts.key, parts.value)
         return parts._replace(key=key, value=value)
 
     def _serialize(self, key: Any, value: Any) -> tuple[bytes | None, bytes | None]:
-        if type(value) is _Serialized:
+        if type(value) is _SerializedKeyAndValue:
             return value
         with self._serializer_lock:
             if key is not None and self._key_serializer is not None:
@@ -776,7 +776,7 @@ class Producer:
         """
         if not self._has_serializer:
             return copy_if_buffer(key), copy_if_buffer(value)
-        return None, _Serialized(*map(copy_if_buffer, self._serialize(key, value)))
+        return None, _SerializedKeyAndValue(*map(copy_if_buffer, self._serialize(key, value)))
 
     async def append_batch(
         self,
@@ -850,7 +850,9 @@ class Producer:
                 add_record(batch, self._serialized_parts(record), common)
                 count += 1
         except Exception as error:
-            raise with_record_context(error, f"record {count}; none was taken") from error.__cause__
+            raise with_failed_record_note(
+                error, f"record {count}; none was taken"
+            ) from error.__cause__
         future: asyncio.Future[RecordMetadata] = asyncio.get_running_loop().create_future()
         deliver = partial(_complete_future, future)
         batch.deliveries = [(0, batch.first_timestamp_ms, deliver)]
@@ -885,28 +887,33 @@ class Producer:
             ConnectionLost: No node answered.
         """
         self._check_open()
-        return self._loaded_writer(topic) or await self._unloaded_topic(topic).wait_for_writer()
+        return (
+            self._loaded_writer(topic)
+            or await self._buffer_for_unloaded_topic(topic).wait_for_writer()
+        )
 
     def _loaded_writer(self, topic: str) -> TopicWriter | None:
         """Return the writer of a topic, or None if its metadata is not loaded."""
         try:
-            return self._writers.get(topic)
-        except TypeError:  # The name is unhashable. `_unloaded_topic` reports that clearly.
+            return self._writers_by_topic.get(topic)
+        except (
+            TypeError
+        ):  # The name is unhashable. `_buffer_for_unloaded_topic` reports that clearly.
             return None
 
-    async def _writer_within_max_block(self, topic: str) -> TopicWriter | UnloadedTopic:
+    async def _wait_for_writer_or_buffer(self, topic: str) -> TopicWriter | UnloadedTopicBuffer:
         """Wait up to `max_block_ms` for a topic's metadata, and return the topic's writer.
 
-        After the timeout, return the `UnloadedTopic` that buffers records until the metadata arrives.
+        After the timeout, return the `UnloadedTopicBuffer` that buffers records until the metadata arrives.
         """
         if self._max_block_ms is not None:
             with suppress(TimeoutError):
                 async with asyncio.timeout(self._max_block_ms / 1_000):
                     return await self.writer(topic)
-            return self._unloaded_topic(topic)
+            return self._buffer_for_unloaded_topic(topic)
         return await self.writer(topic)
 
-    def _unloaded_topic(self, topic: str) -> UnloadedTopic:
+    def _buffer_for_unloaded_topic(self, topic: str) -> UnloadedTopicBuffer:
         """Return the buffer for the records of a topic whose metadata is not loaded yet."""
         if self._session is not None:
             raise WrongUse(
@@ -929,7 +936,7 @@ class Producer:
             topic: The topic that has changed. If it is given and the producer has never used it,
                 nothing is refreshed.
         """
-        if topic is None or self._metadata.is_tracked(topic_name(topic)):
+        if topic is None or self._metadata.is_topic_tracked(topic_name(topic)):
             self._metadata.request_refresh()
 
     @property
@@ -943,9 +950,9 @@ class Producer:
 
         Computing it takes time in proportion to the number of pending batches.
         """
-        batches = self._accumulator.unresolved_batches()
+        batches = self._accumulator.unacknowledged_batches()
         in_batches = sum(batch.count for batch in batches)
-        return in_batches + self._topics.waiting_records
+        return in_batches + self._topics.records_awaiting_metadata
 
     @property
     def last_error(self) -> ClientError | None:
@@ -953,7 +960,7 @@ class Producer:
 
         The producer keeps retrying until the records are stored or `delivery_timeout_ms` ends.
         """
-        errors = (batch.last_error for batch in self._accumulator.unresolved_batches())
+        errors = (batch.last_error for batch in self._accumulator.unacknowledged_batches())
         return next((error for error in errors if error is not None), None)
 
     async def flush(self) -> None:
@@ -964,13 +971,13 @@ class Producer:
         """
         self._check_open()
         await self._wait_for_acknowledgements()
-        self._raise_losses()
+        self._raise_if_records_lost()
 
     async def _wait_for_acknowledgements(self) -> None:
         self._accumulator.seal_all()
-        await self._topics.wait_for_held_records()
+        await self._topics.wait_for_buffered_records()
         self._accumulator.seal_all()
-        batches = self._accumulator.unresolved_batches()
+        batches = self._accumulator.unacknowledged_batches()
         if not batches:
             return
         future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
@@ -986,9 +993,9 @@ class Producer:
             batch.waiters = [*(batch.waiters or ()), resolved]
         await future
 
-    def _raise_losses(self) -> None:
-        losses = self._sender.losses
-        self._sender.losses = LostRecordCount()
+    def _raise_if_records_lost(self) -> None:
+        losses = self._sender.lost_records
+        self._sender.lost_records = LostRecordCount()
         if losses.first_error is not None:
             raise RecordsLost(losses.records, losses.first_error)
 
@@ -1005,17 +1012,22 @@ class Producer:
         self._fatal_error = error
         self._topics.fail(error)
 
-    def _on_sealed(self, queue: PartitionQueue) -> None:
+    def _on_batch_sealed(self, queue: PartitionQueue) -> None:
         self._topics.on_batch_sealed(queue)
-        self._sender.on_sealed(queue)
+        self._sender.on_batch_sealed(queue)
 
     def _make_writer(self, view: CachedTopic) -> TopicWriter:
         first = int(self._environment.random.random() * max(1, len(view.partitions)))
         return TopicWriter(
-            view, self._accumulator, self._make_queue, self._partitioner, first, self._loop_guard
+            view,
+            self._accumulator,
+            self._make_partition_queue,
+            self._partitioner,
+            first,
+            self._loop_guard,
         )
 
-    def _make_queue(self, view: CachedTopic, partition: int) -> PartitionQueue:
+    def _make_partition_queue(self, view: CachedTopic, partition: int) -> PartitionQueue:
         return PartitionQueue(
             view.name,
             view.topic_id,
@@ -1025,9 +1037,9 @@ class Producer:
             backoff=Backoff(self._retry_backoff_ms, 1_000, self._environment.random),
         )
 
-    def _on_metadata(self) -> None:
+    def _on_metadata_refreshed(self) -> None:
         """Adapt to topics that have gained partitions or have been recreated."""
-        for queue in self._topics.on_metadata():
+        for queue in self._topics.apply_new_metadata():
             self._sender.on_topic_recreated(queue)
 
 

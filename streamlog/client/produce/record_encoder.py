@@ -50,7 +50,7 @@ BYTES_LIKE: Final = bytes | bytearray | memoryview
 _HEADERS_HINT: Final = "give pairs of a name (str) and a value (bytes or None)"
 
 
-def length_prefix(length: int) -> bytes:
+def encode_varint_cached(length: int) -> bytes:
     """Encode a number as a protobuf varint. Small numbers come from a precomputed table."""
     return VARINTS[length] if length < RECORDS_MAX else varint(length)
 
@@ -69,7 +69,7 @@ def timestamp_field(delta_ms: int) -> bytes:
     if delta_ms == 0:
         return b""
     zigzag = delta_ms << 1 if delta_ms > 0 else (-delta_ms << 1) - 1
-    return b"\x28" + length_prefix(zigzag)
+    return b"\x28" + encode_varint_cached(zigzag)
 
 
 def header_pairs(headers: Headers) -> list[tuple[str, bytes | None]]:
@@ -130,10 +130,10 @@ def encode_headers(headers: Headers) -> bytes:
                 f"{Reason.INVALID_BATCH.name}: header name of {len(encoded_name)} bytes; "
                 f"allowed are 1 to {HEADER_NAME_BYTES_MAX}"
             )
-        content = b"\x0a%b%b" % (length_prefix(len(encoded_name)), encoded_name)
+        content = b"\x0a%b%b" % (encode_varint_cached(len(encoded_name)), encoded_name)
         if value is not None:
-            content += b"\x12%b%b" % (length_prefix(len(value)), value)
-        parts.append(b"\x1a%b%b" % (length_prefix(len(content)), content))
+            content += b"\x12%b%b" % (encode_varint_cached(len(value)), value)
+        parts.append(b"\x1a%b%b" % (encode_varint_cached(len(content)), content))
     if len(parts) > HEADERS_MAX:
         raise ValueError(
             f"{Reason.INVALID_BATCH.name}: {len(parts)} headers; at most {HEADERS_MAX}"
@@ -169,7 +169,13 @@ def encode_record(
         size = len(value)
         value_part = b"\x12%b%b" % (VARINTS[size] if size < RECORDS_MAX else varint(size), value)
     length = len(key_part) + len(value_part) + len(offset_field) + len(tail)
-    return b"\x0a%b%b%b%b%b" % (length_prefix(length), key_part, value_part, offset_field, tail)
+    return b"\x0a%b%b%b%b%b" % (
+        encode_varint_cached(length),
+        key_part,
+        value_part,
+        offset_field,
+        tail,
+    )
 
 
 def wrong_type_error(key: object, value: object) -> TypeError:

@@ -24,7 +24,7 @@ class RecordParts(NamedTuple):
     headers: Headers | None = None
 
 
-def parts_of(record: Sendable, *, lists: bool) -> RecordParts:
+def unpack_record(record: Sendable, *, lists: bool) -> RecordParts:
     """Unpack a record given as a bare value or as a tuple `(key, value, …)`. Raises TypeError.
 
     With `lists`, a list is unpacked like a tuple. Otherwise it is a value for a serializer.
@@ -37,7 +37,7 @@ def parts_of(record: Sendable, *, lists: bool) -> RecordParts:
     return RecordParts(value, key, *rest)
 
 
-def with_record_context(error: Exception, where: str) -> Exception:
+def with_failed_record_note(error: Exception, where: str) -> Exception:
     """Return the error with the text `where` added to its message or its notes.
 
     That text says which record of a `send_many` or `append_batch` failed, and what became of the others.

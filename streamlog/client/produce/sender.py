@@ -23,13 +23,13 @@ from streamlog.client.errors import (
     client_defect_error,
     closed_error,
     copy_error,
-    from_wire,
+    error_from_proto,
     is_access_error,
     local_error,
     with_topic_name,
 )
-from streamlog.client.produce.accumulator import Accumulator
-from streamlog.client.produce.batch_builder import BatchBuilder, frame_header
+from streamlog.client.produce.accumulator import BatchAccumulator
+from streamlog.client.produce.batch_builder import BatchPayloadBuilder, encode_batch_header
 from streamlog.client.produce.leader_stream import LeaderStream
 from streamlog.client.produce.partition_queue import (
     NO_SEQUENCE,
@@ -86,49 +86,51 @@ class LostRecordCount:
 class ProducerSender:
     """Routes a producer's complete batches to their partitions' leaders, and retries or fails them.
 
-    It keeps one `LeaderStream` per leader, and implements `StreamOwner` for them.
+    It keeps one `LeaderStream` per leader, and implements `LeaderStreamOwner` for them.
     """
 
-    accumulator: Accumulator
+    accumulator: BatchAccumulator
     """The accumulator. It is set once, right after both objects are created."""
 
     def __init__(
         self,
         *,
         metadata: ClusterMetadata,
-        builder: BatchBuilder,
+        builder: BatchPayloadBuilder,
         policy: SendPolicy,
         offload: bool,
         on_broken: Callable[[ClientError], None],
     ) -> None:
-        self.losses = LostRecordCount()
+        self.lost_records = LostRecordCount()
         self.sent_bytes = 0
         """The size of all batches given to streams, including retries."""
         self._metadata = metadata
-        self._builder = builder
+        self._payload_builder = builder
         self._clock = metadata.environment.clock
         self._policy = policy
-        self._offload = offload
+        self._compresses_in_thread = offload
         self._streams: dict[str, LeaderStream] = {}
-        self._leaderless: dict[PartitionQueue, None] = {}
-        self._backing_off: dict[PartitionQueue, tuple[asyncio.TimerHandle, str | None]] = {}
-        self._identity: ProducerIdentity | None = None
+        self._leaderless_partitions: dict[PartitionQueue, None] = {}
+        self._partitions_in_backoff: dict[
+            PartitionQueue, tuple[asyncio.TimerHandle, str | None]
+        ] = {}
+        self._producer_identity: ProducerIdentity | None = None
         self._awaiting_producer_id: dict[PartitionQueue, None] = {}
         self._producer_id_needed = asyncio.Event()
         self._transactional_id = ""
-        self._in_transaction: dict[PartitionQueue, None] = {}
+        self._partitions_in_transaction: dict[PartitionQueue, None] = {}
         """The partitions that use the producer id and epoch of the current transaction."""
         self._tasks = Tasks(self.on_defect)
-        self._on_broken = on_broken
+        self._on_fatal_error = on_broken
         self._closed = False
 
     def start(self) -> None:
         """Start the background tasks."""
-        self._metadata.on_change(self._on_metadata)
+        self._metadata.add_refresh_listener(self._on_metadata_refreshed)
         for coroutine in (
             self._metadata.keep_fresh(),
             self._producer_id_loop(),
-            self._housekeeping_loop(),
+            self._timeout_check_loop(),
         ):
             self._tasks.start(coroutine)
 
@@ -143,11 +145,11 @@ class ProducerSender:
         All earlier batches must have been acknowledged.
         """
         self._transactional_id = transactional_id
-        self._identity = identity
-        for queue in self._in_transaction:
+        self._producer_identity = identity
+        for queue in self._partitions_in_transaction:
             queue.identity = None
             queue.next_sequence = 0
-        self._in_transaction.clear()
+        self._partitions_in_transaction.clear()
 
     async def close(self) -> None:
         """Stop sending, and fail all unacknowledged batches with ClientClosed."""
@@ -155,7 +157,7 @@ class ProducerSender:
         await self._tasks.close()
         for stream in self._streams.values():
             await stream.close()
-        for handle, _ in self._backing_off.values():
+        for handle, _ in self._partitions_in_backoff.values():
             handle.cancel()
         self._fail_all(closed_error("producer"))
 
@@ -164,45 +166,45 @@ class ProducerSender:
         if not self._closed:
             self._closed = True
             broken = client_defect_error("producer", error)
-            self._on_broken(broken)
+            self._on_fatal_error(broken)
             self._fail_all(broken)
 
     def _fail_all(self, error: ClientError) -> None:
         self.accumulator.seal_all()  # nothing may join a batch that has failed
-        for batch in self.accumulator.unresolved_batches():
+        for batch in self.accumulator.unacknowledged_batches():
             indefinite = batch.indefinite or batch.is_unanswered
-            self._resolve(batch, error=copy_error(error, indefinite=indefinite))
+            self._report_batch_outcome(batch, error=copy_error(error, indefinite=indefinite))
 
     # From the accumulator --------------------------------------------------------------------
 
-    def on_sealed(self, queue: PartitionQueue) -> None:
+    def on_batch_sealed(self, queue: PartitionQueue) -> None:
         """Start to send the partition's newest batch, which was just closed to further records."""
-        if self._offload and not self._closed and not queue.waiting[-1].has_ids:
+        if self._compresses_in_thread and not self._closed and not queue.waiting[-1].has_record_ids:
             self._build_payload(queue.waiting[-1])
         self.submit_if_ready(queue)
 
     def submit_if_ready(self, queue: PartitionQueue) -> None:
         """Submit a partition to its leader's stream, if it has a batch that may be sent."""
-        if queue.may_seal:
-            self._send_overdue(queue)
+        if queue.should_seal_open_batch:
+            self._send_after_linger(queue)
             return
         if queue.successor is not None:
-            self._move_to_successor(queue, queue.successor)
+            self._move_to_recreated_topic(queue, queue.successor)
             return
         if not queue.may_send or self._closed:
             return
         if self._policy.idempotent and queue.identity is None:
-            if self._identity is None:
+            if self._producer_identity is None:
                 self._awaiting_producer_id[queue] = None
                 self._producer_id_needed.set()
                 return
-            queue.identity = self._identity
+            queue.identity = self._producer_identity
             if self._transactional_id:
                 queue.flags = TRANSACTIONAL
-                self._in_transaction[queue] = None
+                self._partitions_in_transaction[queue] = None
         address = self._metadata.leader_address(queue.topic_id, queue.partition)
         if address is None:
-            self._leaderless[queue] = None
+            self._leaderless_partitions[queue] = None
             self._metadata.request_refresh()
             return
         stream = self._streams.get(address)
@@ -212,7 +214,7 @@ class ProducerSender:
             )
         stream.submit(queue)
 
-    def _send_overdue(self, queue: PartitionQueue) -> None:
+    def _send_after_linger(self, queue: PartitionQueue) -> None:
         """Send a partition's open batch, whose `linger_ms` is over.
 
         If the leader has a backlog, the batch stays open and keeps filling until the stream can send it.
@@ -224,8 +226,8 @@ class ProducerSender:
         else:
             self.accumulator.seal(queue)
 
-    def _seal_overdue(self, queue: PartitionQueue) -> None:
-        if queue.may_seal:
+    def _seal_if_linger_expired(self, queue: PartitionQueue) -> None:
+        if queue.should_seal_open_batch:
             self.accumulator.seal(queue)
 
     # From the streams ------------------------------------------------------------------------
@@ -244,7 +246,7 @@ class ProducerSender:
         limit_bytes = limits.batch_bytes_max
         if view is not None and view.batch_bytes_max:
             limit_bytes = min(limit_bytes, view.batch_bytes_max)
-        self._seal_overdue(queue)
+        self._seal_if_linger_expired(queue)
         while queue.may_send:
             if self._policy.idempotent and queue.identity is None:
                 self.submit_if_ready(queue)
@@ -266,42 +268,46 @@ class ProducerSender:
                     f" has {size_bytes} bytes, but the limit is {limit_bytes} ({name})"
                 )
                 metadata = {"batch_bytes": str(size_bytes), "max_batch_bytes": str(limit_bytes)}
-                self._resolve(batch, error=local_error(Reason.BATCH_TOO_LARGE, message, metadata))
-                self._seal_overdue(queue)
+                self._report_batch_outcome(
+                    batch, error=local_error(Reason.BATCH_TOO_LARGE, message, metadata)
+                )
+                self._seal_if_linger_expired(queue)
                 continue
-            queue.take_next(self._clock.monotonic_ms())
+            queue.take_next_batch(self._clock.monotonic_ms())
             self.sent_bytes += size_bytes
             if batch.frame_header is None:
-                batch.frame_header = frame_header(batch, view.routing_epoch if view else 0)
+                batch.frame_header = encode_batch_header(batch, view.routing_epoch if view else 0)
             return batch
         return None
 
-    def on_result(self, batch: OutgoingRecordBatch, result: ProduceResult) -> None:
+    def on_batch_result(self, batch: OutgoingRecordBatch, result: ProduceResult) -> None:
         """Handle a leader's answer for a batch: report its success or its failure, or retry it."""
         queue = batch.queue
         if not result.HasField("error"):
-            self._resolve(batch, result.base_offset, result.append_time_ms, result.offsets)
+            self._report_batch_outcome(
+                batch, result.base_offset, result.append_time_ms, result.offsets
+            )
             due = queue.on_stored(batch)
         else:
-            error = with_topic_name(from_wire(result.error), queue.topic)
+            error = with_topic_name(error_from_proto(result.error), queue.topic)
             if error.reason == Reason.DUPLICATE_SEQUENCE.name:
                 # The batch is older than the leader's window of five, so its offset is unknown.
-                self._resolve(batch, -1)
+                self._report_batch_outcome(batch, -1)
                 due = queue.on_stored(batch)
             else:
                 if not self._may_retry(batch, error):
                     error.indefinite = error.indefinite or batch.indefinite
-                    self._resolve(batch, error=error)
+                    self._report_batch_outcome(batch, error=error)
                 due = queue.on_failed(batch, error)
         if due:
-            self._recover(queue)
+            self._retry_partition(queue)
         else:
             self.submit_if_ready(queue)
 
     def on_throttled(self, address: str, throttled_ms: int) -> None:
         """Extend the delivery timeout of this leader's batches by the delay that a quota has caused."""
         now_ms = self._clock.monotonic_ms()
-        for batch in self.accumulator.unresolved_batches():
+        for batch in self.accumulator.unacknowledged_batches():
             queue = batch.queue
             if self._metadata.leader_address(queue.topic_id, queue.partition) == address:
                 age_ms = now_ms - batch.created_ms
@@ -311,17 +317,17 @@ class ProducerSender:
         """Retry batches whose stream ended without a result."""
         due = [batch.queue for batch in batches if batch.queue.on_failed(batch, error)]
         for queue in due:
-            self._recover(queue)
+            self._retry_partition(queue)
 
-    def on_unreachable(self, queues: Sequence[PartitionQueue], error: ClientError) -> None:
+    def on_leader_unreachable(self, queues: Sequence[PartitionQueue], error: ClientError) -> None:
         """Retry these partitions later, because no stream to their leader could be opened.
 
         After a login, permission or TLS error, fail their waiting batches instead.
         """
         for queue in queues:
-            self._seal_overdue(queue)
+            self._seal_if_linger_expired(queue)
             if is_access_error(error):
-                self._fail_waiting(queue, error)
+                self._fail_waiting_batches(queue, error)
                 self.submit_if_ready(queue)
             elif queue.waiting:
                 queue.waiting[0].last_error = error
@@ -346,14 +352,14 @@ class ProducerSender:
 
     # Retries ---------------------------------------------------------------------------------
 
-    def _recover(self, queue: PartitionQueue) -> None:
+    def _retry_partition(self, queue: PartitionQueue) -> None:
         # Batches with ids raise the epoch of their partition only.
         identity = queue.identity and queue.identity._replace(producer_epoch=0)
         lost = queue.recover()
-        if queue.identity is None and identity is not None and self._identity == identity:
-            self._identity = None  # No partition may start under an id that lost a batch.
+        if queue.identity is None and identity is not None and self._producer_identity == identity:
+            self._producer_identity = None  # No partition may start under an id that lost a batch.
         for batch, error in lost:
-            self._resolve(batch, error=error)
+            self._report_batch_outcome(batch, error=error)
         if not queue.waiting:
             self.submit_if_ready(queue)
             return
@@ -362,15 +368,15 @@ class ProducerSender:
             failure is None
             or queue.successor is not None
             or failure.reason in _SEQUENCE_REASONS
-            or self._is_redirected(queue, failure)
+            or self._apply_new_leader_hint(queue, failure)
         ):
             self.submit_if_ready(queue)
         else:
             self._start_backoff(queue, failure)
 
-    def _is_redirected(self, queue: PartitionQueue, error: ClientError) -> bool:
+    def _apply_new_leader_hint(self, queue: PartitionQueue, error: ClientError) -> bool:
         """Cache the leader that a NOT_LEADER error names, and return whether that leader is new."""
-        return error.reason == Reason.NOT_LEADER.name and self._metadata.note_not_leader(
+        return error.reason == Reason.NOT_LEADER.name and self._metadata.apply_not_leader_hint(
             queue.topic_id, queue.partition, error
         )
 
@@ -379,28 +385,28 @@ class ProducerSender:
         if queue.blocked or self._closed:
             return
         queue.blocked = True
-        delay_ms = max(queue.backoff.next_ms(), error.retry_after_ms)
+        delay_ms = max(queue.backoff.next_delay_ms(), error.retry_after_ms)
         handle = asyncio.get_running_loop().call_later(delay_ms / 1000, self._end_backoff, queue)
         if error.reason in _BUSY_REASONS:
-            self._backing_off[queue] = (handle, None)
+            self._partitions_in_backoff[queue] = (handle, None)
         else:
             failed = self._metadata.leader_address(queue.topic_id, queue.partition)
-            self._backing_off[queue] = (handle, failed or "")
+            self._partitions_in_backoff[queue] = (handle, failed or "")
             self._metadata.request_refresh()
 
     def _end_backoff(self, queue: PartitionQueue) -> None:
-        handle, _ = self._backing_off.pop(queue)
+        handle, _ = self._partitions_in_backoff.pop(queue)
         handle.cancel()
         queue.blocked = False
         self.submit_if_ready(queue)
 
-    def _on_metadata(self) -> None:
+    def _on_metadata_refreshed(self) -> None:
         """Reroute the partitions whose leader has changed."""
-        for queue in [*self._backing_off, *self._leaderless]:
+        for queue in [*self._partitions_in_backoff, *self._leaderless_partitions]:
             if denial := self._metadata.access_error(queue.topic):
-                self._fail_waiting(queue, denial)
+                self._fail_waiting_batches(queue, denial)
         waiting_for_leader = False
-        for queue, (_, failed) in list(self._backing_off.items()):
+        for queue, (_, failed) in list(self._partitions_in_backoff.items()):
             if failed is None:
                 continue
             address = self._metadata.leader_address(queue.topic_id, queue.partition)
@@ -409,26 +415,26 @@ class ProducerSender:
             else:
                 waiting_for_leader = True
         for stream in list(self._streams.values()):
-            for queue in stream.take_unsent():
+            for queue in stream.take_partitions_to_reroute():
                 self.submit_if_ready(queue)  # The leader may have changed.
-        leaderless = list(self._leaderless)
-        self._leaderless = {}
+        leaderless = list(self._leaderless_partitions)
+        self._leaderless_partitions = {}
         for queue in leaderless:
             error = self._metadata.topic_error(queue.topic)
             if error is not None and not error.retriable:
-                self._fail_if_still_unknown(queue, error)
+                self._fail_if_topic_stays_unknown(queue, error)
             self.submit_if_ready(
                 queue
             )  # If there is still no leader, the partition is queued again.
         if waiting_for_leader:
             self._metadata.request_refresh()
 
-    def _fail_if_still_unknown(self, queue: PartitionQueue, error: ClientError) -> None:
+    def _fail_if_topic_stays_unknown(self, queue: PartitionQueue, error: ClientError) -> None:
         now_ms = self._clock.monotonic_ms()
         if queue.unknown_since_ms is None:
             queue.unknown_since_ms = now_ms
         elif now_ms - queue.unknown_since_ms >= UNKNOWN_TOPIC_WAIT_MS:
-            self._fail_waiting(queue, error)
+            self._fail_waiting_batches(queue, error)
 
     def on_topic_recreated(self, queue: PartitionQueue) -> None:
         """Move a deleted topic's batches to the recreated topic of the same name.
@@ -438,41 +444,41 @@ class ProducerSender:
         """
         self.accumulator.seal(queue)
         if queue.successor is None:
-            self._fail_waiting(queue, _topic_recreated_error(queue))
+            self._fail_waiting_batches(queue, _topic_recreated_error(queue))
             return
         queue.successor.blocked = True
-        if queue in self._backing_off:
+        if queue in self._partitions_in_backoff:
             self._end_backoff(queue)
         else:
             self.submit_if_ready(queue)
 
-    def _move_to_successor(self, queue: PartitionQueue, successor: PartitionQueue) -> None:
+    def _move_to_recreated_topic(self, queue: PartitionQueue, successor: PartitionQueue) -> None:
         if queue.in_flight:
             return
         for batch in successor.take_over_batches(queue):
-            self._resolve(
+            self._report_batch_outcome(
                 batch, error=copy_error(_topic_recreated_error(queue), indefinite=batch.indefinite)
             )
-        successor.blocked = successor in self._backing_off
+        successor.blocked = successor in self._partitions_in_backoff
         self.submit_if_ready(successor)
 
-    def _fail_waiting(self, queue: PartitionQueue, error: ClientError) -> None:
+    def _fail_waiting_batches(self, queue: PartitionQueue, error: ClientError) -> None:
         waiting = list(queue.waiting)
         queue.waiting.clear()
         for batch in waiting:
-            self._resolve(batch, error=copy_error(error, indefinite=batch.indefinite))
+            self._report_batch_outcome(batch, error=copy_error(error, indefinite=batch.indefinite))
 
     # Payloads --------------------------------------------------------------------------------
 
     def _build_payload(self, batch: OutgoingRecordBatch) -> None:
-        awaitable = self._builder.prepare(batch)
+        awaitable = self._payload_builder.prepare(batch)
         if awaitable is not None:
             self._tasks.start(self._finish_compression(batch, awaitable))
 
     async def _finish_compression(
         self, batch: OutgoingRecordBatch, compressing: Awaitable[bytes]
     ) -> None:
-        await self._builder.finish(batch, compressing)
+        await self._payload_builder.finish(batch, compressing)
         self.submit_if_ready(batch.queue)
 
     # Tasks -----------------------------------------------------------------------------------
@@ -483,36 +489,38 @@ class ProducerSender:
             await self._producer_id_needed.wait()
             self._producer_id_needed.clear()
             failure: ClientError | None = None
-            if self._identity is None:
+            if self._producer_identity is None:
                 try:
                     answer = await self._metadata.call_any_node(
                         InitProducerRequest(), InitProducerResponse, idempotent=True
                     )
-                    self._identity = ProducerIdentity(answer.producer_id, answer.producer_epoch)
+                    self._producer_identity = ProducerIdentity(
+                        answer.producer_id, answer.producer_epoch
+                    )
                 except ClientError as error:
                     failure = error
             queues = list(self._awaiting_producer_id)
             self._awaiting_producer_id = {}
             for queue in queues:
                 if failure is not None and not failure.retriable:
-                    self._fail_waiting(queue, failure)
+                    self._fail_waiting_batches(queue, failure)
                 elif failure is not None and queue.waiting:
                     queue.waiting[0].last_error = failure
                 self.submit_if_ready(queue)
 
-    async def _housekeeping_loop(self) -> None:
+    async def _timeout_check_loop(self) -> None:
         """Periodically fail batches past `delivery_timeout_ms`, and cancel streams that do not answer."""
         shortest_ms = min(self._policy.delivery_timeout_ms, self._policy.request_timeout_ms)
         period_ms = max(5.0, min(HOUSEKEEPING_MS_MAX, shortest_ms / 10))
         while True:
             await asyncio.sleep(period_ms / 1000)
             now_ms = self._clock.monotonic_ms()
-            for batch in self.accumulator.unresolved_batches():
+            for batch in self.accumulator.unacknowledged_batches():
                 overdue_ms = now_ms - batch.created_ms - self._policy.delivery_timeout_ms
                 if overdue_ms < 0:
                     break
                 if overdue_ms >= batch.throttled_ms:
-                    self._expire(batch)
+                    self._fail_timed_out_batch(batch)
             for stream in self._streams.values():
                 since_ms = stream.stalled_since_ms()
                 if since_ms is not None and now_ms - since_ms >= self._policy.request_timeout_ms:
@@ -522,7 +530,7 @@ class ProducerSender:
                     )
                     stream.abort_call(ConnectionLost(message, code=UNAVAILABLE, retriable=True))
 
-    def _expire(self, batch: OutgoingRecordBatch) -> None:
+    def _fail_timed_out_batch(self, batch: OutgoingRecordBatch) -> None:
         queue = batch.queue
         if queue.open_batch is batch:
             self.accumulator.seal(queue)
@@ -541,17 +549,17 @@ class ProducerSender:
             retriable=True,
             indefinite=batch.indefinite or batch.is_unanswered,
         )
-        self._resolve(batch, error=error)
+        self._report_batch_outcome(batch, error=error)
         self.submit_if_ready(queue)
 
     # Outcomes --------------------------------------------------------------------------------
 
     def count_lost_records(self, records: int, error: ClientError) -> None:
         """Count failed records that have no callback."""
-        self.losses.records += records
-        self.losses.first_error = self.losses.first_error or error
+        self.lost_records.records += records
+        self.lost_records.first_error = self.lost_records.first_error or error
 
-    def _resolve(
+    def _report_batch_outcome(
         self,
         batch: OutgoingRecordBatch,
         base_offset: int = -1,

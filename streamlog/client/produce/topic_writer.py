@@ -19,7 +19,7 @@ from streamlog.client.arguments import check_functions, checked_partition_number
 from streamlog.client.connections.cluster_metadata import CachedTopic
 from streamlog.client.errors import ClientError, local_error
 from streamlog.client.loop_guard import LoopGuard
-from streamlog.client.produce.accumulator import Accumulator
+from streamlog.client.produce.accumulator import BatchAccumulator
 from streamlog.client.produce.marked_record import RecordWithIdOrExpiry
 from streamlog.client.produce.partition_queue import DeliveryCallback, PartitionQueue
 from streamlog.client.produce.record_encoder import (
@@ -62,7 +62,7 @@ class TopicWriter:
     def __init__(
         self,
         view: CachedTopic,
-        accumulator: Accumulator,
+        accumulator: BatchAccumulator,
         make_queue: Callable[[CachedTopic, int], PartitionQueue],
         partitioner: Partitioner,
         first_partition: int,
@@ -77,7 +77,7 @@ class TopicWriter:
             crc32 if partitioner is default_partitioner else partitioner
         )
         self._queues: list[PartitionQueue] = []
-        self._keyed_queues: tuple[PartitionQueue, ...] = ()
+        self._queues_for_keyed_records: tuple[PartitionQueue, ...] = ()
         """The partitions that keys are spread over."""
         self._sticky_queue: PartitionQueue
         self._sticky_partition = first_partition
@@ -108,7 +108,7 @@ class TopicWriter:
         content_bytes_max = _content_bytes_max(view)
         for queue in self._queues:
             queue.content_bytes_max = content_bytes_max
-        self._keyed_queues = tuple(self._queues[: view.routing_partitions])
+        self._queues_for_keyed_records = tuple(self._queues[: view.routing_partitions])
         self._sticky_partition %= len(self._queues)
         self._sticky_queue = self._queues[self._sticky_partition]
         return abandoned
@@ -166,7 +166,9 @@ class TopicWriter:
                     raise
                 raise wrong_type_error(key, value) from None
             try:
-                queue = self._keyed_queues[key_hash % len(self._keyed_queues)]
+                queue = self._queues_for_keyed_records[
+                    key_hash % len(self._queues_for_keyed_records)
+                ]
             except TypeError:
                 message = f"the partitioner returned {key_hash!r}; it must return a whole number"
                 raise TypeError(message) from None
@@ -256,14 +258,18 @@ class TopicWriter:
         if record.partition is not None:
             queue = self.queue_of(record.partition)
         elif record.key is not None:
-            queue = self._keyed_queues[self._partitioner(record.key) % len(self._keyed_queues)]
+            queue = self._queues_for_keyed_records[
+                self._partitioner(record.key) % len(self._queues_for_keyed_records)
+            ]
         elif record.record_id is not None:
-            queue = self._keyed_queues[crc32(record.record_id) % len(self._keyed_queues)]
+            queue = self._queues_for_keyed_records[
+                crc32(record.record_id) % len(self._queues_for_keyed_records)
+            ]
         else:
             queue = self._sticky_queue
         record.add_to(queue, self._accumulator)
 
-    def send_range_compiled(self, records: Sequence[Sendable], start: int, stop: int) -> int:
+    def send_many_with_c_codec(self, records: Sequence[Sendable], start: int, stop: int) -> int:
         """Add `records[start:stop]` to their batches with the C codec, as far as it can handle them.
 
         Return the index of the first record that was not added. The caller sends it with `send_nowait`.
@@ -271,7 +277,7 @@ class TopicWriter:
         if compiled.codec is None or get_ident() != self._loop_guard.thread:
             return start
         # A custom partitioner must be called once per record, and may have side effects.
-        keyed = self._keyed_queues if self._partitioner is crc32 else ()
+        keyed = self._queues_for_keyed_records if self._partitioner is crc32 else ()
         now_ms = self._accumulator.clock.wall_ms()
         return compiled.codec.append_records(
             records, start, stop, self._sticky_queue, keyed, crc32, now_ms

@@ -12,10 +12,10 @@ from streamlog.client.arguments import topic_name
 from streamlog.client.connections.cluster_metadata import CachedTopic, ClusterMetadata
 from streamlog.client.errors import ClientError
 from streamlog.client.log import LOG
-from streamlog.client.produce.accumulator import Accumulator
+from streamlog.client.produce.accumulator import BatchAccumulator
 from streamlog.client.produce.partition_queue import PartitionQueue
 from streamlog.client.produce.topic_writer import TopicWriter
-from streamlog.client.produce.unloaded_topic import UnloadedTopic
+from streamlog.client.produce.unloaded_topic import UnloadedTopicBuffer
 from streamlog.client.tasks import Tasks
 from streamlog.client.transport import ClientClock
 
@@ -32,7 +32,7 @@ class TopicWriters:
         self,
         *,
         metadata: ClusterMetadata,
-        accumulator: Accumulator,
+        accumulator: BatchAccumulator,
         clock: ClientClock,
         metadata_timeout_ms: float,
         make_writer: Callable[[CachedTopic], TopicWriter],
@@ -52,7 +52,7 @@ class TopicWriters:
         """
         self.known: dict[str, TopicWriter] = {}
         """The writers of the loaded topics, by name."""
-        self._unloaded: dict[str, UnloadedTopic] = {}
+        self._unloaded_topics: dict[str, UnloadedTopicBuffer] = {}
         self._metadata = metadata
         self._accumulator = accumulator
         self._clock = clock
@@ -64,14 +64,14 @@ class TopicWriters:
         """The topics for which a warning about implausible timestamps has been logged."""
         self._closed_error: ClientError | None = None
 
-    def get_or_start_loading(self, topic: str) -> UnloadedTopic:
+    def get_or_start_loading(self, topic: str) -> UnloadedTopicBuffer:
         """Return the buffer for a topic whose metadata is missing, and start to fetch that metadata.
 
         Raises TypeError or ValueError for an invalid name.
         """
-        unloaded = self._unloaded.get(topic_name(topic))
+        unloaded = self._unloaded_topics.get(topic_name(topic))
         if unloaded is None:
-            unloaded = self._unloaded[topic] = UnloadedTopic(
+            unloaded = self._unloaded_topics[topic] = UnloadedTopicBuffer(
                 topic,
                 metadata=self._metadata,
                 accumulator=self._accumulator,
@@ -79,20 +79,20 @@ class TopicWriters:
                 metadata_timeout_ms=self._metadata_timeout_ms,
                 make_writer=self._make_writer,
                 lose=self._count_lost_records,
-                place_of=self._destination_for,
+                place_of=self._writer_or_buffer_for,
             )
-            self._tasks.start(self._load(unloaded))
+            self._tasks.start(self._load_topic(unloaded))
         return unloaded
 
     @property
-    def waiting_records(self) -> int:
+    def records_awaiting_metadata(self) -> int:
         """The number of records that are buffered until their topics' metadata arrives."""
-        return sum(unloaded.records for unloaded in self._unloaded.values())
+        return sum(unloaded.records for unloaded in self._unloaded_topics.values())
 
-    async def wait_for_held_records(self) -> None:
+    async def wait_for_buffered_records(self) -> None:
         """Wait until each record that now waits for its topic's metadata is in a batch or has failed."""
-        for unloaded in list(self._unloaded.values()):
-            await unloaded.wait_for_held_records()
+        for unloaded in list(self._unloaded_topics.values()):
+            await unloaded.wait_for_buffered_records()
 
     def refuse_new_records(self, error: ClientError) -> None:
         """Make the writers of loaded topics refuse new records with this error."""
@@ -102,7 +102,7 @@ class TopicWriters:
 
     def fail(self, error: ClientError) -> None:
         """Refuse new records with `error`, and fail those that wait for their topic's metadata."""
-        for unloaded in self._unloaded.values():
+        for unloaded in self._unloaded_topics.values():
             if unloaded.writer is not None:
                 unloaded.writer.closed_error = error
             unloaded.fail_all(error)
@@ -113,7 +113,7 @@ class TopicWriters:
         await self._tasks.close()
         self.fail(error)
 
-    def on_metadata(self) -> list[PartitionQueue]:
+    def apply_new_metadata(self) -> list[PartitionQueue]:
         """Apply new metadata to all writers, and return the old queues of recreated topics."""
         abandoned: list[PartitionQueue] = []
         for writer in self._all_writers():
@@ -128,8 +128,8 @@ class TopicWriters:
         Once per topic, warn if the timestamp seems to be in seconds, or is older than the retention.
         """
         writer = self.known.get(queue.topic)
-        if writer is None and queue.topic in self._unloaded:
-            writer = self._unloaded[queue.topic].writer
+        if writer is None and queue.topic in self._unloaded_topics:
+            writer = self._unloaded_topics[queue.topic].writer
         if writer is None:
             return
         batch = queue.waiting[-1]
@@ -155,10 +155,10 @@ class TopicWriters:
             )
 
     def _all_writers(self) -> list[TopicWriter]:
-        handed = (unloaded.writer for unloaded in self._unloaded.values())
+        handed = (unloaded.writer for unloaded in self._unloaded_topics.values())
         return [*self.known.values(), *(writer for writer in handed if writer is not None)]
 
-    def _destination_for(self, topic: str) -> TopicWriter | UnloadedTopic:
+    def _writer_or_buffer_for(self, topic: str) -> TopicWriter | UnloadedTopicBuffer:
         """Return the topic's writer, or the buffer that takes its records until its metadata arrives.
 
         Raises ClientError if the producer is closed or has failed.
@@ -167,13 +167,13 @@ class TopicWriters:
             raise self._closed_error
         return self.known.get(topic) or self.get_or_start_loading(topic)
 
-    async def _load(self, topic: UnloadedTopic) -> None:
+    async def _load_topic(self, topic: UnloadedTopicBuffer) -> None:
         """Fetch a topic's metadata, and register its writer.
 
         If that fails, the topic is forgotten, so that its next record starts another attempt.
         """
         writer = await topic.load()
-        del self._unloaded[topic.name]
+        del self._unloaded_topics[topic.name]
         if writer is not None:
             writer.closed_error = self._closed_error
             self.known[writer.topic] = writer

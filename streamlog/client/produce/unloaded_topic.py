@@ -21,7 +21,7 @@ from streamlog.client.arguments import check_functions, checked_partition_number
 from streamlog.client.callbacks import call_and_log_errors
 from streamlog.client.connections.cluster_metadata import CachedTopic, ClusterMetadata
 from streamlog.client.errors import ClientError, as_client_error, copy_error
-from streamlog.client.produce.accumulator import Accumulator
+from streamlog.client.produce.accumulator import BatchAccumulator
 from streamlog.client.produce.marked_record import RecordWithIdOrExpiry
 from streamlog.client.produce.partition_queue import DeliveryCallback
 from streamlog.client.produce.record_encoder import (
@@ -43,7 +43,7 @@ YIELD_EVERY_RECORDS: Final = 1_024
 
 
 @dataclass(slots=True)
-class _HeldEntry:
+class _EntryAwaitingMetadata:
     """A record, or a call of `wait_for_writer`, that waits for its topic's metadata."""
 
     since_ms: float
@@ -54,7 +54,7 @@ class _HeldEntry:
     ended: asyncio.Future[None] | None = None
 
 
-class UnloadedTopic:
+class UnloadedTopicBuffer:
     """Buffers a producer's records for one topic, until the topic's metadata has been loaded."""
 
     def __init__(
@@ -62,12 +62,12 @@ class UnloadedTopic:
         name: str,
         *,
         metadata: ClusterMetadata,
-        accumulator: Accumulator,
+        accumulator: BatchAccumulator,
         clock: ClientClock,
         metadata_timeout_ms: float,
         make_writer: Callable[[CachedTopic], TopicWriter],
         lose: Callable[[int, ClientError], None],
-        place_of: Callable[[str], TopicWriter | UnloadedTopic],
+        place_of: Callable[[str], TopicWriter | UnloadedTopicBuffer],
     ) -> None:
         """Start without any records.
 
@@ -88,12 +88,12 @@ class UnloadedTopic:
         """Whether loading has ended, so that this buffer accepts no more records."""
         self._make_writer = make_writer
         self._count_lost_records = lose
-        self._destination_for = place_of
+        self._writer_or_buffer_for = place_of
         self._metadata = metadata
         self._accumulator = accumulator
         self._clock = clock
         self._metadata_timeout_ms = metadata_timeout_ms
-        self._waiting: deque[_HeldEntry] = deque()
+        self._waiting: deque[_EntryAwaitingMetadata] = deque()
         self._needed_partition_count = 1
         """The partition count that the held records need. Some nodes may not know new partitions yet."""
 
@@ -140,25 +140,25 @@ class UnloadedTopic:
             on_delivery=on_delivery,
         )
         if self._has_ended:  # Loading ended while the caller waited for room.
-            self._destination_for(self.name).send_nowait(**send.keywords)
+            self._writer_or_buffer_for(self.name).send_nowait(**send.keywords)
             return
-        self._hold_record(size_bytes, send, on_delivery)
+        self._buffer_record(size_bytes, send, on_delivery)
 
     def send_with_id_or_expiry(self, record: RecordWithIdOrExpiry) -> None:
         """Buffer a record with a deduplication id or an expiry until the topic's metadata arrives."""
         if self._has_ended:
-            self._destination_for(self.name).send_with_id_or_expiry(record)
+            self._writer_or_buffer_for(self.name).send_with_id_or_expiry(record)
             return
         self._needed_partition_count = max(
             self._needed_partition_count, (record.partition or 0) + 1
         )
-        self._hold_record(
+        self._buffer_record(
             record.size_bytes,
             lambda writer: writer.send_with_id_or_expiry(record),
             record.on_delivery,
         )
 
-    def _hold_record(
+    def _buffer_record(
         self,
         size_bytes: int,
         send: Callable[[TopicWriter], None],
@@ -175,10 +175,12 @@ class UnloadedTopic:
         Raises the errors of `ClusterMetadata.topic`.
         """
         future: asyncio.Future[TopicWriter] = asyncio.get_running_loop().create_future()
-        self._add_entry(0, 0, partial(_set_writer, future), partial(_set_error, future))
+        self._add_entry(
+            0, 0, partial(_set_result_if_pending, future), partial(_set_error_if_pending, future)
+        )
         return await future
 
-    async def wait_for_held_records(self) -> None:
+    async def wait_for_buffered_records(self) -> None:
         """Wait until each record that is buffered now has reached the topic's writer or has failed."""
         if self._waiting:
             last = self._waiting[-1]
@@ -190,7 +192,7 @@ class UnloadedTopic:
         """Fail all records that wait for the topic's metadata, and buffer no more."""
         self._has_ended = True
         while self._waiting:
-            self._fail_next(error)
+            self._fail_oldest_entry(error)
 
     async def load(self) -> TopicWriter | None:
         """Fetch the topic's metadata, create its writer, and pass the buffered records to the writer.
@@ -223,20 +225,20 @@ class UnloadedTopic:
             wait_ms = self._metadata.policy.unknown_topic_wait_ms
         until_ms = max(self._waiting[0].since_ms, self._clock.monotonic_ms() - wait_ms)
         while self._waiting and self._waiting[0].since_ms <= until_ms:
-            self._fail_next(error)
+            self._fail_oldest_entry(error)
 
     async def _hand_over(self, writer: TopicWriter) -> None:
         count = 0
         while self._waiting:
             waiting = self._pop_entry()
             self._accumulator.give(waiting.size_bytes)
-            self._accumulator.accepted_at_ms = waiting.since_ms
+            self._accumulator.replayed_record_accepted_ms = waiting.since_ms
             try:
                 waiting.send(writer)
             except Exception as error:  # The partitioner failed, or an argument is invalid.
                 waiting.fail(as_client_error(error))
             finally:
-                self._accumulator.accepted_at_ms = None
+                self._accumulator.replayed_record_accepted_ms = None
             count += 1
             if not count % YIELD_EVERY_RECORDS:
                 await asyncio.sleep(0)
@@ -249,14 +251,14 @@ class UnloadedTopic:
         fail: Callable[[ClientError], None],
     ) -> None:
         now_ms = self._clock.monotonic_ms()
-        self._waiting.append(_HeldEntry(now_ms, records, size_bytes, send, fail))
+        self._waiting.append(_EntryAwaitingMetadata(now_ms, records, size_bytes, send, fail))
 
-    def _fail_next(self, error: ClientError) -> None:
+    def _fail_oldest_entry(self, error: ClientError) -> None:
         waiting = self._pop_entry()
         self._accumulator.give(waiting.size_bytes)
         waiting.fail(error)
 
-    def _pop_entry(self) -> _HeldEntry:
+    def _pop_entry(self) -> _EntryAwaitingMetadata:
         waiting = self._waiting.popleft()
         if waiting.ended is not None and not waiting.ended.done():
             waiting.ended.set_result(None)
@@ -269,11 +271,11 @@ class UnloadedTopic:
             call_and_log_errors(on_delivery, None, error)
 
 
-def _set_writer(future: asyncio.Future[TopicWriter], writer: TopicWriter) -> None:
+def _set_result_if_pending(future: asyncio.Future[TopicWriter], writer: TopicWriter) -> None:
     if not future.done():
         future.set_result(writer)
 
 
-def _set_error(future: asyncio.Future[TopicWriter], error: ClientError) -> None:
+def _set_error_if_pending(future: asyncio.Future[TopicWriter], error: ClientError) -> None:
     if not future.done():
         future.set_exception(copy_error(error))

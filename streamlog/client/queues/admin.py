@@ -11,7 +11,7 @@ from functools import partial
 from typing import Final
 
 from streamlog.client import arguments
-from streamlog.client.arguments import check_text, checked_list, checked_texts
+from streamlog.client.arguments import check_text, checked_list, checked_string_list
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
 from streamlog.client.errors import (
     PermissionDenied,
@@ -132,7 +132,7 @@ class QueueDescription:
         return self.unread_is_upper_bound or self.ready_is_upper_bound
 
 
-class QueueOperations:
+class QueueAdminMethods:
     """The methods of `Admin` that create, change, describe and delete queues."""
 
     _metadata: ClusterMetadata
@@ -183,7 +183,7 @@ class QueueOperations:
             ```
         """
         check_text(name=name)
-        partitions = arguments.checked_count("partitions", partitions)
+        partitions = arguments.checked_uint32("partitions", partitions)
         definition = _queue_definition(topic, bindings, settings, labels)
         if not definition.bindings:
             definition.bindings.add(topic=name)
@@ -206,7 +206,7 @@ class QueueOperations:
                     raise
                 if dead_letters := definition.settings.get(DEAD_LETTER_TOPIC_SETTING):
                     await self._require_topic(dead_letters)  # Validation leaves this one out.
-                await self._create_topics_of(request, partitions)
+                await self._create_topics_of_queue(request, partitions)
             if has_own_dead_letters:
                 await self._create_missing_topic(f"{name}.dlq", 1, {"retention.ms": "-1"})
             request.validate_only = False
@@ -225,7 +225,9 @@ class QueueOperations:
                 await asyncio.sleep(NEW_TOPIC_WAIT_S)
                 await describe()
 
-    async def _create_topics_of(self, request: pb.CreateQueueRequest, partitions: int) -> None:
+    async def _create_topics_of_queue(
+        self, request: pb.CreateQueueRequest, partitions: int
+    ) -> None:
         """Create the missing topics that a new queue reads, after a node has accepted the rest.
 
         Raises QueueExists if a queue of that name already reads other topics.
@@ -281,8 +283,8 @@ class QueueOperations:
         request = pb.AlterQueueRequest(
             queue=name,
             definition=_queue_definition(None, bindings, settings, labels),
-            reset_settings=checked_texts("reset", reset),
-            remove_labels=checked_texts("remove_labels", remove_labels),
+            reset_settings=checked_string_list("reset", reset),
+            remove_labels=checked_string_list("remove_labels", remove_labels),
             from_end=bool(from_end),
             take_ownership=bool(take_ownership),
         )
@@ -368,7 +370,7 @@ class QueueOperations:
 
 
 async def validate_queue(
-    admin: QueueOperations, name: str, bindings: Iterable[Binding], settings: Mapping[str, str]
+    admin: QueueAdminMethods, name: str, bindings: Iterable[Binding], settings: Mapping[str, str]
 ) -> None:
     """Check a queue's definition at a node without creating anything. Raises ClientError if refused.
 

@@ -12,7 +12,7 @@ from streamlog.client.errors import ClientError, TimeLimitExceeded
 from streamlog.client.handler_threads import HandlerCall, HandlerThreads
 from streamlog.client.log import LOG
 from streamlog.client.queues.handlers import CURRENT_RUN, HandlerAbandoned
-from streamlog.client.queues.message import Message, log_fields
+from streamlog.client.queues.message import Message, message_log_fields
 
 STUCK_HANDLERS_MAX: Final = 100
 """A run ends when this many of its handlers are stuck at once: each one keeps a thread."""
@@ -45,7 +45,7 @@ def threaded_handler(
             raise HandlerAbandoned from None
         except TimeLimitExceeded:
             if not call.has_ended:
-                LOG.error("queue_handler_stuck", extra={**log_fields(message)})
+                LOG.error("queue_handler_stuck", extra={**message_log_fields(message)})
                 stuck[:] = [each for each in (*stuck, call) if not each.has_ended]
                 if on_stuck is not None:
                     call_and_log_errors(on_stuck, message)

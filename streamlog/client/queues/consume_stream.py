@@ -19,7 +19,7 @@ from typing import Final, NamedTuple
 from streamlog.client.connections.backoff import RETRY_MS_FIRST, Backoff
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
 from streamlog.client.connections.connection import NodeConnection, receive_until_closed
-from streamlog.client.errors import ClientError, ConnectionLost, QueueUnknown, from_transport
+from streamlog.client.errors import ClientError, ConnectionLost, QueueUnknown, error_from_transport
 from streamlog.client.transport import TransportError, TransportStream
 from streamlog.model.settings.queue import SETTLE_RECEIPTS_MAX
 from streamlog.v1 import queue_service_pb2 as pb
@@ -41,7 +41,7 @@ PollAnswer = pb.ConsumeResponse | QueueUnknown | None
 """A poll's response, the error if the queue was deleted, or None if the stream broke otherwise."""
 
 
-class _Poll(NamedTuple):
+class _PendingPoll(NamedTuple):
     """A pending request for messages on the stream, with the callback that receives its response."""
 
     wait_ms: int
@@ -70,35 +70,35 @@ class ConsumeStream:
         self._coordinator_address = ""
         self._request = pb.ConsumeRequest()
         """The next request, which holds the credit of a poll that has not been sent yet."""
-        self._unsent: deque[PendingSettlement] = deque()
+        self._unsent_settlements: deque[PendingSettlement] = deque()
         self.unconfirmed: deque[PendingSettlement] = deque()
         """The settlements that were accepted and are not answered yet, whether sent or not."""
-        self._poll: _Poll | None = None
+        self._pending_poll: _PendingPoll | None = None
         self._uncommitted_receipts: list[bytes] = []
         self._writer_wakeup: asyncio.Future[None] | None = None
-        self._quiet_s = 0
+        self._silent_for_s = 0
         self._is_idle = False
         self._results_wait_ms: int | None = None
         """The shortest `results_wait_ms` of the settlements that wait to be sent, or None."""
 
-    def open_soon(self) -> None:
+    def open_in_background(self) -> None:
         """Start to connect to the queue's coordinator in the background, unless already started."""
         if self._connect_task is None or self._connect_task.done():
             self._connect_task = asyncio.get_running_loop().create_task(self._keep_open())
 
     def poll(self, count: int, wait_ms: int, answer: Callable[[PollAnswer], None]) -> None:
         """Request up to `count` messages on the open stream. `answer` gets the response, once."""
-        self._poll = _Poll(wait_ms, answer)
+        self._pending_poll = _PendingPoll(wait_ms, answer)
         self._request.credit = count
         self._request.wait_ms = wait_ms
         self._wake_writer()
 
     def end_poll(self) -> None:
         """Withdraw the pending request for messages. Its callback still gets any that are in transit."""
-        if self._poll is not None and self._request.credit:
+        if self._pending_poll is not None and self._request.credit:
             self._request = pb.ConsumeRequest()
             self._answer_poll(None)
-        elif self._poll is not None:
+        elif self._pending_poll is not None:
             self._request.withdraw_credit = True
             self._wake_writer()
 
@@ -106,7 +106,7 @@ class ConsumeStream:
         """Send a settlement on an open stream. The node may delay its result by `results_wait_ms`."""
         if self._results_wait_ms is None or results_wait_ms < self._results_wait_ms:
             self._results_wait_ms = results_wait_ms
-        self._unsent.append(pending)
+        self._unsent_settlements.append(pending)
         self.unconfirmed.append(pending)
         self._wake_writer()
 
@@ -128,7 +128,7 @@ class ConsumeStream:
             stream.cancel()
         pending = list(self.unconfirmed)
         self._request = pb.ConsumeRequest()
-        self._unsent.clear()
+        self._unsent_settlements.clear()
         self._results_wait_ms = None
         self.unconfirmed.clear()
         self._resend_settlements(pending)
@@ -169,7 +169,7 @@ class ConsumeStream:
                 return
             self._coordinator_address = error.metadata.get("leader_address", "") if error else ""
             if hint or not self._coordinator_address:
-                await asyncio.sleep(backoff.next_ms() / 1_000)
+                await asyncio.sleep(backoff.next_delay_ms() / 1_000)
 
     async def _run_stream(self, connection: NodeConnection) -> ClientError | None:
         """Open a stream to this node, and exchange requests and responses until the stream ends.
@@ -180,7 +180,7 @@ class ConsumeStream:
         tasks = list[asyncio.Task[ClientError | None]]()
         try:
             stream = self._stream = await connection.stream(CONSUME_METHOD)
-            self._quiet_s = 0
+            self._silent_for_s = 0
             self._start.held_receipts[:] = self._uncommitted_receipts
             work = (
                 self._read_responses(stream, connection),
@@ -194,7 +194,7 @@ class ConsumeStream:
         except ClientError as error:
             return error
         except TransportError as failure:
-            return from_transport(failure, connection.address)
+            return error_from_transport(failure, connection.address)
         finally:
             self.abort_stream()
             for task in tasks:
@@ -209,17 +209,17 @@ class ConsumeStream:
         """
         while True:
             await asyncio.sleep(1)
-            self._quiet_s += 1
+            self._silent_for_s += 1
             if self.unconfirmed or not self.is_open:
                 limit_s = SILENCE_TIMEOUT_S
             else:
                 limit_s = (
-                    SILENCE_TIMEOUT_S + self._poll.wait_ms // 1_000
-                    if self._poll
+                    SILENCE_TIMEOUT_S + self._pending_poll.wait_ms // 1_000
+                    if self._pending_poll
                     else IDLE_TIMEOUT_S
                 )
-            if self._quiet_s > limit_s:
-                self._is_idle = self.is_open and not (self.unconfirmed or self._poll)
+            if self._silent_for_s > limit_s:
+                self._is_idle = self.is_open and not (self.unconfirmed or self._pending_poll)
                 return
 
     # Reading.
@@ -232,7 +232,7 @@ class ConsumeStream:
                 self._on_response(response)
 
         def is_waiting() -> bool:
-            return bool(self.unconfirmed or self._poll or not self.is_open)
+            return bool(self.unconfirmed or self._pending_poll or not self.is_open)
 
         error = await receive_until_closed(stream, connection, pb.ConsumeResponse, take, is_waiting)
         if isinstance(error, QueueUnknown):
@@ -240,7 +240,7 @@ class ConsumeStream:
         return error
 
     def _on_response(self, response: pb.ConsumeResponse) -> None:
-        self._quiet_s = 0
+        self._silent_for_s = 0
         if not self.is_open:
             self.is_open = True
             self._uncommitted_receipts = []
@@ -261,16 +261,16 @@ class ConsumeStream:
             self._answer_poll(response)
 
     def _answer_poll(self, response: PollAnswer) -> None:
-        poll = self._poll
-        self._poll = None
+        poll = self._pending_poll
+        self._pending_poll = None
         if poll is not None:
             poll.answer(response)
 
     # Writing.
 
     def _wake_writer(self) -> None:
-        if len(self.unconfirmed) + (self._poll is not None) == 1:
-            self._quiet_s = 0  # The wait for an answer begins now.
+        if len(self.unconfirmed) + (self._pending_poll is not None) == 1:
+            self._silent_for_s = 0  # The wait for an answer begins now.
         if self._writer_wakeup is not None and not self._writer_wakeup.done():
             self._writer_wakeup.set_result(None)
 
@@ -300,14 +300,17 @@ class ConsumeStream:
             request.results_wait_ms = self._results_wait_ms
         room = SETTLE_RECEIPTS_MAX
         acknowledgements = None
-        while self._unsent and (room := room - len(self._unsent[0][0].receipts)) >= 0:
-            settlement, _ = self._unsent.popleft()
+        while (
+            self._unsent_settlements
+            and (room := room - len(self._unsent_settlements[0][0].receipts)) >= 0
+        ):
+            settlement, _ = self._unsent_settlements.popleft()
             if settlement.disposition == pb.DISPOSITION_ACK and acknowledgements is not None:
                 acknowledgements.extend(settlement.receipts)
             else:
                 request.settlements.append(settlement)
                 is_ack = settlement.disposition == pb.DISPOSITION_ACK
                 acknowledgements = request.settlements[-1].receipts if is_ack else None
-        if not self._unsent:
+        if not self._unsent_settlements:
             self._results_wait_ms = None
         return request

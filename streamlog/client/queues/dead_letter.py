@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from math import inf
 
-from streamlog.client.arguments import OFFSET_MAX, check_text, checked_texts, checked_time_ms
+from streamlog.client.arguments import OFFSET_MAX, check_text, checked_string_list, checked_time_ms
 from streamlog.client.queues.bindings import Binding, HeaderCondition, binding_to_proto
 from streamlog.client.records import ConsumerRecord, Headers
 from streamlog.model import record_filter
@@ -108,7 +108,9 @@ class DeadLetterFilter:
         self._topic = topic
         self._error = error
         self._selected_positions = (
-            None if ids is None else set(map(_parse_dead_letter_id, checked_texts("ids", ids)))
+            None
+            if ids is None
+            else set(map(_parse_dead_letter_id, checked_string_list("ids", ids)))
         )
         self._since_ms = -inf if since is None else checked_time_ms("since", since)
         self._until_ms = inf if until is None else checked_time_ms("until", until)

@@ -25,17 +25,17 @@ from streamlog.client.arguments import (
     check_range,
     checked_int,
 )
-from streamlog.client.callbacks import as_application_error, log_failure, name_of
+from streamlog.client.callbacks import as_application_error, function_name, log_callback_failure
 from streamlog.client.errors import ClientError, FinalError, TimeLimitExceeded
 from streamlog.client.handler_threads import check_handler
 from streamlog.client.log import LOG
 from streamlog.client.queues.message import (
     Duration,
     Message,
-    MessageSource,
+    SettlingQueue,
     duration_ms,
-    log_fields,
     log_lost_lease,
+    message_log_fields,
 )
 from streamlog.model.settings.queue import RECEIVE_MESSAGES_MAX
 
@@ -61,7 +61,7 @@ CURRENT_RUN: Final[ContextVar[QueueHandlerRun | None]] = ContextVar(
 _BACKGROUND_CLOSE_TASKS: Final[set[asyncio.Task[None]]] = set()
 
 
-class _Queue(MessageSource[Awaitable[bool]], Protocol):
+class _Queue(SettlingQueue[Awaitable[bool]], Protocol):
     """The methods of `Queue` that a `QueueHandlerRun` uses to receive and settle messages."""
 
     async def receive(self, count: int, *, timeout_ms: float | None) -> list[Message[Any]]: ...
@@ -139,9 +139,9 @@ class QueueHandlerRun:
         self._options = options
         self._acknowledge = acknowledge
         """The function that acknowledges a message. It may be slower than `ack`, as no handler waits."""
-        self._timeout_s = None if times_itself else options.time_limit_s
+        self._handler_timeout_s = None if times_itself else options.time_limit_s
         self._tracing = tracing
-        self._free_slots = options.concurrency
+        self._free_handler_slots = options.concurrency
         self._changed = asyncio.Event()
         """An event that is set when a handler or a task ends, or the run is stopped."""
         self._tasks: dict[asyncio.Task[None], None] = {}
@@ -226,11 +226,11 @@ class QueueHandlerRun:
         """
         timeout_ms: int | None = 0
         while True:
-            while not self._free_slots:
+            while not self._free_handler_slots:
                 self._changed.clear()
                 await self._changed.wait()
             try:
-                count = min(self._free_slots, RECEIVE_MESSAGES_MAX)
+                count = min(self._free_handler_slots, RECEIVE_MESSAGES_MAX)
                 messages = await self._queue.receive(count, timeout_ms=timeout_ms)
                 timeout_ms = None
             except ClientError as error:
@@ -240,12 +240,12 @@ class QueueHandlerRun:
                 await asyncio.sleep(RETRY_S)
                 continue
             if alone := self._pick_message_to_run_alone(messages):
-                self._free_slots -= 1
+                self._free_handler_slots -= 1
                 others = [each for each in messages if each is not alone]
                 # A stop cancels only this wait, and the task then releases the message.
                 await asyncio.wait([self._start_task(self._handle_alone(alone, others))])
                 continue
-            self._free_slots -= len(messages)
+            self._free_handler_slots -= len(messages)
             for message in messages:
                 self._start_task(self._handle(message))
 
@@ -265,7 +265,7 @@ class QueueHandlerRun:
 
         If the message crashes the worker, no other message then loses a delivery attempt.
         """
-        keeping = self._start_task(self._keep_lease(message))
+        keeping = self._start_task(self._keep_extending_lease(message))
         try:
             if others:
                 await self._await_settlement(others[0], self._queue.release(others))
@@ -286,27 +286,27 @@ class QueueHandlerRun:
         # Most handlers finish before the first lease renewal, and need no second task.
         timer = self._loop.call_at(
             message.leased_at_s + message.lease_ms / 3_000,
-            lambda: keeping.append(self._start_task(self._keep_lease(message))),
+            lambda: keeping.append(self._start_task(self._keep_extending_lease(message))),
         )
         self._handler_tasks[task] = None
         try:
             if self._tracing is None:
                 error = await self._call_handler(message)
             else:
-                error = await self._tracing.handle_message(self._call_handler, message)
+                error = await self._tracing.run_handler_in_span(self._call_handler, message)
         finally:
             del self._handler_tasks[task]
             timer.cancel()
             for each in keeping:
                 each.cancel()
-            self._free_slots += 1
+            self._free_handler_slots += 1
             self._changed.set()
         if not message.is_settled:
-            await self._settle_by_outcome(message, error)
+            await self._settle_after_handler(message, error)
 
     async def _call_handler(self, message: Message[Any]) -> BaseException | None:
         """Run the handler. Return what it raised, or None if it returned."""
-        timeout = asyncio.timeout(self._timeout_s)
+        timeout = asyncio.timeout(self._handler_timeout_s)
         why = "is not an `async def`; use streamlog.client.sync for plain functions"
         try:
             if inspect.isawaitable(work := self._handler(message)):
@@ -320,19 +320,21 @@ class QueueHandlerRun:
         except BaseException as raised:
             is_late = isinstance(raised, TimeoutError) and timeout.expired()
             if is_late or isinstance(raised, TimeLimitExceeded):
-                log_failure(self._handler, **log_fields(message))
+                log_callback_failure(self._handler, **message_log_fields(message))
                 limit_s = self._options.time_limit_s
                 return TimeLimitExceeded(f"the handler ran for longer than {limit_s} s")
             if (error := as_application_error(raised)) is not None:
-                log_failure(self._handler, **log_fields(message))
+                log_callback_failure(self._handler, **message_log_fields(message))
                 return error
             if not isinstance(raised, asyncio.CancelledError):
                 self.stop(raised)
             return raised
-        self.stop(error := TypeError(f"the handler {name_of(self._handler)} {why}"))
+        self.stop(error := TypeError(f"the handler {function_name(self._handler)} {why}"))
         return error
 
-    async def _settle_by_outcome(self, message: Message[Any], error: BaseException | None) -> None:
+    async def _settle_after_handler(
+        self, message: Message[Any], error: BaseException | None
+    ) -> None:
         """Acknowledge a message whose handler returned. After an `error`, nack, reject or release it."""
         queue = self._queue
         if error is None:
@@ -350,7 +352,7 @@ class QueueHandlerRun:
             if self._is_stopping:
                 await self._prefetched_released.wait()
                 await asyncio.sleep(POLL_END_WAIT_S)
-            if _is_request_to_stop(error):
+            if _is_clean_exit(error):
                 await self._await_settlement(message, queue.release(message))
             else:  # The attempt counts, or one message could end or hold up workers forever.
                 await self._await_settlement(message, queue.nack(message, delay=0, error=error))
@@ -360,11 +362,13 @@ class QueueHandlerRun:
         try:
             await settling
         except ClientError as failure:
-            LOG.warning("queue_call_failed", extra={**log_fields(message), "error": str(failure)})
+            LOG.warning(
+                "queue_call_failed", extra={**message_log_fields(message), "error": str(failure)}
+            )
             return False
         return True
 
-    async def _keep_lease(self, message: Message[Any]) -> None:
+    async def _keep_extending_lease(self, message: Message[Any]) -> None:
         """Extend the lease every third of its length, and log when it is lost."""
         until_s = message.leased_at_s + self._options.extend_s
         period_s = message.lease_ms / 3_000
@@ -394,7 +398,7 @@ class QueueHandlerRun:
             self.stop(error)
 
 
-def _is_request_to_stop(error: BaseException) -> bool:
+def _is_clean_exit(error: BaseException) -> bool:
     """Return whether a handler's exception is a clean stop: Ctrl-C, or `sys.exit` with success."""
     if isinstance(error, SystemExit):
         return not error.code

@@ -35,12 +35,12 @@ def error_text(error: object) -> str:
     return text[:ERROR_CHARACTERS_MAX].encode(errors="replace").decode()
 
 
-def position_id(topic: str, partition: int, offset: int) -> str:
+def message_id_from_position(topic: str, partition: int, offset: int) -> str:
     """Return "TOPIC/PARTITION/OFFSET", which is the id of the queue message that is stored there."""
     return f"{topic}/{partition}/{offset}"
 
 
-class MessageSource(Protocol[Result]):
+class SettlingQueue(Protocol[Result]):
     """The methods with which a `Message` settles itself at its asyncio or blocking `Queue`."""
 
     name: str
@@ -104,7 +104,7 @@ class Message(Generic[Result]):
     receipt: bytes = field(repr=False)
     lease_ms: int = field(repr=False)
     leased_at_s: float = field(repr=False)
-    queue: MessageSource[Result] = field(repr=False)
+    queue: SettlingQueue[Result] = field(repr=False)
     is_settled: bool = field(default=False, repr=False)
     is_last_delivery: bool = field(default=False, repr=False)
     is_lease_watched: bool = field(default=True, repr=False)
@@ -121,7 +121,7 @@ class Message(Generic[Result]):
         for name, value in self.headers:
             if name == ID_HEADER and value:
                 return value.decode(errors="replace")
-        return position_id(self.topic, self.partition, self.offset)
+        return message_id_from_position(self.topic, self.partition, self.offset)
 
     def ack(self) -> Result:
         """Acknowledge the message, so that it is not delivered again.
@@ -183,7 +183,7 @@ class Message(Generic[Result]):
         return self.queue.extend(self, duration)
 
 
-def log_fields(message: Message[Any]) -> dict[str, object]:
+def message_log_fields(message: Message[Any]) -> dict[str, object]:
     """Return the fields that identify a message in a log event."""
     return {
         "queue": message.queue.name,
@@ -198,4 +198,4 @@ def log_lost_lease(message: Message[Any], reason: str) -> None:
     """Warn that a message's lease is lost, so another worker may get it. Warns once per delivery."""
     if message.is_lease_watched:
         message.is_lease_watched = False
-        LOG.warning("queue_lease_lost", extra={**log_fields(message), "reason": reason})
+        LOG.warning("queue_lease_lost", extra={**message_log_fields(message), "reason": reason})

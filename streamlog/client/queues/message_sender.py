@@ -13,7 +13,12 @@ from streamlog.client.errors import ClientError, PermissionDenied, closed_error,
 from streamlog.client.produce.producer import CLOSE_AFTER_ERROR_MS, Producer
 from streamlog.client.produce.record_encoder import Headers, encode_headers
 from streamlog.client.queues.calls import call_queue_service
-from streamlog.client.queues.message import ID_HEADER, Duration, duration_ms, position_id
+from streamlog.client.queues.message import (
+    ID_HEADER,
+    Duration,
+    duration_ms,
+    message_id_from_position,
+)
 from streamlog.client.queues.schedule import checked_bytes, schedule_message
 from streamlog.model import record_filter
 from streamlog.model.schedule import DELAY_MS_MAX
@@ -33,9 +38,9 @@ class QueueMessageSender:
         self._settings = settings
         self._metadata: ClusterMetadata | None = None
         self._producer: Producer | None = None
-        self._definitions: dict[str, tuple[float, pb.QueueDefinition | None]] = {}
+        self._cached_definitions: dict[str, tuple[float, pb.QueueDefinition | None]] = {}
         """When each queue's definition was read, and the definition, or None if it was denied."""
-        self._describe_tasks: dict[str, asyncio.Task[pb.QueueDefinition | ClientError]] = {}
+        self._definition_fetches: dict[str, asyncio.Task[pb.QueueDefinition | ClientError]] = {}
         """The running calls that read a queue's definition. Concurrent sends share one call."""
         self._is_closed = False
 
@@ -70,7 +75,7 @@ class QueueMessageSender:
         if not is_later:
             self._producer = self._producer or Producer(**self._settings, linger_ms=0)
             place = await self._producer.send(topic, value, key=key, headers=pairs)
-            return position_id(topic, place.partition, place.offset)
+            return message_id_from_position(topic, place.partition, place.offset)
         # Its offset is not known before it is due, so it carries its id.
         id_ = metadata.environment.random_bytes(16).hex()
         pairs.append((ID_HEADER, id_.encode()))
@@ -80,7 +85,7 @@ class QueueMessageSender:
     async def close(self) -> None:
         """Close the producer and the connections. A pending `send` raises its own error if it fails."""
         self._is_closed = True
-        if tasks := list(self._describe_tasks.values()):
+        if tasks := list(self._definition_fetches.values()):
             for task in tasks:
                 task.cancel()
             await asyncio.wait(tasks)
@@ -102,13 +107,13 @@ class QueueMessageSender:
 
         The queue's definition is fetched unless a recent one is cached.
         """
-        read_at_s, definition = self._definitions.get(queue, (-inf, None))
+        read_at_s, definition = self._cached_definitions.get(queue, (-inf, None))
         if asyncio.get_running_loop().time() - read_at_s < DEFINITION_CACHE_S:
             with suppress(ValueError):  # The queue may have been altered since.
                 return _choose_topic(queue, definition, topic, record, priority)
-        if queue not in self._describe_tasks:
-            self._describe_tasks[queue] = asyncio.ensure_future(self._fetch_definition(queue))
-        await asyncio.wait([describing := self._describe_tasks[queue]])
+        if queue not in self._definition_fetches:
+            self._definition_fetches[queue] = asyncio.ensure_future(self._fetch_definition(queue))
+        await asyncio.wait([describing := self._definition_fetches[queue]])
         if describing.cancelled():
             raise closed_error("queue")
         if isinstance(found := describing.result(), PermissionDenied) and topic is not None:
@@ -119,8 +124,8 @@ class QueueMessageSender:
 
     async def _fetch_definition(self, queue: str) -> pb.QueueDefinition | ClientError:
         """Read a queue's definition, and remember it."""
-        if len(self._definitions) >= DEFINITIONS_MAX:
-            self._definitions.clear()
+        if len(self._cached_definitions) >= DEFINITIONS_MAX:
+            self._cached_definitions.clear()
         now_s = asyncio.get_running_loop().time
         request = pb.DescribeQueueRequest(queue=queue)
         try:
@@ -129,11 +134,11 @@ class QueueMessageSender:
             )
         except ClientError as error:
             if isinstance(error, PermissionDenied):
-                self._definitions[queue] = now_s(), None
+                self._cached_definitions[queue] = now_s(), None
             return error
         finally:
-            del self._describe_tasks[queue]
-        self._definitions[queue] = now_s(), answer.queue.definition
+            del self._definition_fetches[queue]
+        self._cached_definitions[queue] = now_s(), answer.queue.definition
         return answer.queue.definition
 
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from streamlog.client.arguments import check_text, checked_int
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
 from streamlog.client.queues.calls import call_queue_service
-from streamlog.client.queues.receipts import record_of
+from streamlog.client.queues.receipts import record_from_queue_message
 from streamlog.client.records import Headers
 from streamlog.model.settings.queue import RECEIVE_MESSAGES_MAX
 from streamlog.v1 import queue_service_pb2 as pb
@@ -41,7 +41,7 @@ class PeekedMessage:
     state: str
 
 
-class PeekOperations:
+class QueuePeekMethods:
     """The method of `Admin` that shows a queue's messages without receiving them."""
 
     _metadata: ClusterMetadata
@@ -66,6 +66,8 @@ class PeekOperations:
         request = pb.PeekRequest(queue=name, max_messages=limit)
         answer = await call_queue_service(self._metadata, request, pb.PeekResponse)
         return [
-            PeekedMessage(*record_of(each.message), each.message.deliveries, each.state)
+            PeekedMessage(
+                *record_from_queue_message(each.message), each.message.deliveries, each.state
+            )
             for each in answer.messages
         ]

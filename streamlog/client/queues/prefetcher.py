@@ -22,8 +22,8 @@ from streamlog.client.errors import ClientError, closed_error, copy_error
 from streamlog.client.log import LOG
 from streamlog.client.queues.calls import call_queue_service
 from streamlog.client.queues.consume_stream import ConsumeStream, PollAnswer, SettlementFuture
-from streamlog.client.queues.message import Message, MessageSource
-from streamlog.client.queues.receipts import headers_of, record_of
+from streamlog.client.queues.message import Message, SettlingQueue
+from streamlog.client.queues.receipts import headers_from_record, record_from_queue_message
 from streamlog.model.settings.queue import RECEIVE_MESSAGES_MAX
 from streamlog.v1 import queue_service_pb2 as pb
 
@@ -47,7 +47,7 @@ class Prefetcher:
 
     def __init__(
         self,
-        queue: MessageSource[Any],
+        queue: SettlingQueue[Any],
         metadata: ClusterMetadata,
         stream: ConsumeStream,
         release: Callable[[Iterable[Message[Any]]], list[SettlementFuture]],
@@ -58,19 +58,19 @@ class Prefetcher:
         self._metadata = metadata
         self._release = release
         self._stream = stream
-        self._prefetch = prefetch
+        self._prefetch_count = prefetch
         self._lease_ms = lease_ms
         self._prefetched: deque[Message[Any]] = deque()
-        self._timer: asyncio.TimerHandle | None = None
+        self._release_timer: asyncio.TimerHandle | None = None
         self._release_at_s = inf
-        self._loop_ran_at_s = -inf
+        self._last_yield_at_s = -inf
         self._current_poll: asyncio.Future[ClientError | None] | None = None
         self._polled_at_s: float | None = None
-        self._warn_at_s: float | None = None
+        self._outage_warning_at_s: float | None = None
         """When to log that polls keep failing. It is None after a successful one."""
         self._loop: asyncio.AbstractEventLoop
         """The event loop, set by the first `take`. Python 3.11 needs a system call to look it up."""
-        self.wanted_count = 0
+        self.awaited_message_count = 0
         """How many messages the callers of `take` are waiting for."""
         self.is_closed = False
 
@@ -78,13 +78,13 @@ class Prefetcher:
         """Wait for at least one message, and return up to `count`. Return [] after the timeout."""
         loop = self._loop = asyncio.get_running_loop()
         deadline_s = inf if timeout_ms is None else loop.time() + timeout_ms / 1_000
-        self.wanted_count += count
+        self.awaited_message_count += count
         try:
-            if self._prefetched and loop.time() > self._loop_ran_at_s + YIELD_AFTER_S:
+            if self._prefetched and loop.time() > self._last_yield_at_s + YIELD_AFTER_S:
                 # Otherwise a caller that never awaits anything else would send no settlements.
                 for _ in range(LOOP_TURNS_TO_SEND):
                     await asyncio.sleep(0)
-                self._loop_ran_at_s = loop.time()
+                self._last_yield_at_s = loop.time()
                 if self.is_closed:
                     raise closed_error("queue")
             while not self._has_messages():
@@ -92,14 +92,14 @@ class Prefetcher:
                 if loop.time() >= deadline_s and not self._has_messages():
                     break
         finally:
-            self.wanted_count -= count
+            self.awaited_message_count -= count
         return [self._prefetched.popleft() for _ in range(min(count, len(self._prefetched)))]
 
     def take_one(self) -> Message[Any] | None:
         """Return a prefetched message without waiting, or None if the caller must await `take`."""
         if not self._prefetched:
             return None
-        until_s = min(self._loop_ran_at_s + YIELD_AFTER_S, self._release_at_s)
+        until_s = min(self._last_yield_at_s + YIELD_AFTER_S, self._release_at_s)
         return self._prefetched.popleft() if self._loop.time() < until_s else None
 
     async def end_poll_and_release(self) -> list[SettlementFuture]:
@@ -119,9 +119,9 @@ class Prefetcher:
                 if not polling.done():
                     self._stream.abort_stream()
             await asyncio.wait([polling])
-        if self._timer is not None:
-            self._timer.cancel()
-            self._timer = None
+        if self._release_timer is not None:
+            self._release_timer.cancel()
+            self._release_timer = None
         return self._release_prefetched()
 
     async def _await_poll(self, wait_s: float) -> None:
@@ -144,9 +144,9 @@ class Prefetcher:
 
     def _start_poll(self, wait_ms: int) -> asyncio.Future[ClientError | None]:
         loop = self._loop
-        count = min(max(self.wanted_count, self._prefetch), RECEIVE_MESSAGES_MAX)
+        count = min(max(self.awaited_message_count, self._prefetch_count), RECEIVE_MESSAGES_MAX)
         if wait_ms and self._polled_at_s is not None:  # A single poll is not worth a stream.
-            self._stream.open_soon()
+            self._stream.open_in_background()
         sent_s = self._polled_at_s = loop.time()
         if not (wait_ms and self._stream.is_open):
             return loop.create_task(self._receive(count, wait_ms, sent_s))
@@ -160,16 +160,19 @@ class Prefetcher:
         )
         try:
             answer = await call_queue_service(
-                self._metadata, request, pb.ReceiveResponse, on_failure=self._warn_if_lasting
+                self._metadata,
+                request,
+                pb.ReceiveResponse,
+                on_failure=self._warn_if_outage_persists,
             )
         except ClientError as error:
             return error
-        self._warn_at_s = None
+        self._outage_warning_at_s = None
         lease = answer.lease_ms, sent_s + answer.waited_ms / 1_000, self._queue
         self._store_prefetched(
             [
                 Message(
-                    *record_of(each),
+                    *record_from_queue_message(each),
                     each.deliveries,
                     each.receipt,
                     *lease,
@@ -181,12 +184,12 @@ class Prefetcher:
         )
         return None
 
-    def _warn_if_lasting(self, error: ClientError) -> None:
+    def _warn_if_outage_persists(self, error: ClientError) -> None:
         """Log one warning if polls keep failing, which would otherwise look like an empty queue."""
-        if self._warn_at_s is None:
-            self._warn_at_s = self._loop.time() + WARN_AFTER_S
-        elif self._loop.time() >= self._warn_at_s:
-            self._warn_at_s = inf
+        if self._outage_warning_at_s is None:
+            self._outage_warning_at_s = self._loop.time() + WARN_AFTER_S
+        elif self._loop.time() >= self._outage_warning_at_s:
+            self._outage_warning_at_s = inf
             LOG.warning("queue_unreachable", extra={"queue": self._queue.name, "error": str(error)})
 
     def _on_stream_response(
@@ -199,13 +202,13 @@ class Prefetcher:
             polling.set_result(response)
             return
         if response is not None:
-            self._warn_at_s = None
+            self._outage_warning_at_s = None
             at_s = sent_s + response.waited_ms / 1_000
             self._store_prefetched(
                 [
                     each
                     for run in response.messages
-                    for each in _messages_of(run, response.lease_ms, at_s, self._queue)
+                    for each in _messages_from_proto(run, response.lease_ms, at_s, self._queue)
                 ]
             )
         polling.set_result(None)
@@ -219,17 +222,17 @@ class Prefetcher:
         if messages:
             self._prefetched.extend(messages)
             ends_at_s = messages[0].leased_at_s + messages[0].lease_ms / 1_000
-            now_s = self._loop_ran_at_s = self._loop.time()
+            now_s = self._last_yield_at_s = self._loop.time()
             self._release_at_s = (now_s + ends_at_s) / 2
-            if not self.wanted_count:
+            if not self.awaited_message_count:
                 self._release_at_s = min(self._release_at_s, now_s + UNCLAIMED_KEEP_S)
-            if self._timer is None or self._timer.when() > self._release_at_s:
-                self._set_timer()
+            if self._release_timer is None or self._release_timer.when() > self._release_at_s:
+                self._set_release_timer()
 
-    def _set_timer(self) -> None:
-        if self._timer is not None:
-            self._timer.cancel()
-        self._timer = self._loop.call_at(
+    def _set_release_timer(self) -> None:
+        if self._release_timer is not None:
+            self._release_timer.cancel()
+        self._release_timer = self._loop.call_at(
             self._release_at_s, self._on_release_timer, self._release_at_s
         )
 
@@ -238,11 +241,11 @@ class Prefetcher:
 
         If newer messages have replaced those that the timer was set for, restart the timer instead.
         """
-        self._timer = None
+        self._release_timer = None
         if self._release_at_s <= set_for_s:
             self._release_prefetched()
         elif self._prefetched:
-            self._set_timer()
+            self._set_release_timer()
 
     def _has_messages(self) -> bool:
         """Release the prefetched messages if their lease has ended, and return whether any remain.
@@ -261,8 +264,8 @@ class Prefetcher:
         return outcomes
 
 
-def _messages_of(
-    run: pb.DeliveredMessages, lease_ms: int, leased_at_s: float, queue: MessageSource[Any]
+def _messages_from_proto(
+    run: pb.DeliveredMessages, lease_ms: int, leased_at_s: float, queue: SettlingQueue[Any]
 ) -> list[Message[Any]]:
     topic = run.topic
     partition = run.partition
@@ -278,7 +281,7 @@ def _messages_of(
             timestamp_ms,
             record.key if record.HasField("key") else None,
             record.value or (b"" if record.HasField("value") else None),
-            headers_of(record) if record.headers else (),
+            headers_from_record(record) if record.headers else (),
             deliveries,
             receipt,
             lease_ms,

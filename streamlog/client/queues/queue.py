@@ -48,7 +48,7 @@ from streamlog.client.queues.prefetcher import Prefetcher
 from streamlog.client.queues.settlements import (
     CLOSE_TIMEOUT_S,
     HANDLED_RESULTS_WAIT_MS,
-    Settlements,
+    MessageSettler,
 )
 from streamlog.client.security import Security
 from streamlog.client.signals import stop_on_signals
@@ -153,14 +153,14 @@ class Queue:
         self._tracing = tracing_of(self._metadata.environment)
         self._loop_guard = LoopGuard("queue")
         lease_ms = None if lease_ms is None else int(lease_ms)
-        self._settlements = Settlements(
+        self._settlements = MessageSettler(
             self._metadata, pb.ConsumeStart(queue=name, lease_ms=lease_ms)
         )
         stream = self._settlements.stream
         release = self._settlements.release
         self._prefetcher = Prefetcher(self, self._metadata, stream, release, prefetch, lease_ms)
         self._current_run: QueueHandlerRun | None = None
-        self._has_run = self._is_stopped_early = False
+        self._has_run = self._was_stopped_before_run = False
 
     async def __aenter__(self) -> Self:
         return self
@@ -179,7 +179,7 @@ class Queue:
             close_in_background(self.close())
             return
         try:
-            await finish_runs([self])
+            await stop_queue_workers([self])
         finally:
             await self._disconnect()
 
@@ -364,10 +364,10 @@ class Queue:
             self, handler, acknowledge, options, times_itself=times_itself, tracing=self._tracing
         )
         self._current_run = handlers
-        if self._is_stopped_early:
+        if self._was_stopped_before_run:
             handlers.stop()
         self._has_run = True
-        self._is_stopped_early = False
+        self._was_stopped_before_run = False
         try:
             async with stop_on_signals(handlers.stop):
                 await handlers.run(self._release_prefetched)
@@ -382,7 +382,7 @@ class Queue:
         if self._current_run is not None:
             self._current_run.stop()
         elif not self._has_run:
-            self._is_stopped_early = True
+            self._was_stopped_before_run = True
 
     async def ack(self, messages: Messages) -> bool:
         """Acknowledge messages, so that they are not delivered again.
@@ -503,7 +503,7 @@ class Queue:
 
     async def _release_prefetched(self) -> None:
         """Release the prefetched messages when `run` ends, unless a `receive` call waits for them."""
-        if not self._prefetcher.wanted_count and (
+        if not self._prefetcher.awaited_message_count and (
             outcomes := await self._prefetcher.end_poll_and_release()
         ):
             await asyncio.wait(outcomes, timeout=CLOSE_TIMEOUT_S)
@@ -520,7 +520,7 @@ def is_called_by_handler(queues: Iterable[Queue]) -> bool:
     return run is not None and any(each._current_run is run for each in queues)  # noqa: SLF001 - of this module
 
 
-async def finish_runs(queues: Iterable[Queue], timeout_ms: float | None = None) -> None:
+async def stop_queue_workers(queues: Iterable[Queue], timeout_ms: float | None = None) -> None:
     """Stop the workers of these queues, and wait until they have settled their messages.
 
     Handlers that still run after the timeout, or when this wait is cancelled, are cancelled.

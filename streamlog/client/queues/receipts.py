@@ -7,10 +7,10 @@ from collections.abc import Sequence
 from typing import Literal, NamedTuple
 
 from streamlog.client.connections.connection import NodeConnection
-from streamlog.client.errors import ClientError, from_transport
+from streamlog.client.errors import ClientError, error_from_transport
 from streamlog.client.queues.calls import call_queue_service
 from streamlog.client.queues.consume_stream import CONSUME_METHOD, SILENCE_TIMEOUT_S
-from streamlog.client.queues.schedule import ScheduleOperations
+from streamlog.client.queues.schedule import ScheduledMessageMethods
 from streamlog.client.records import ConsumerRecord, Headers
 from streamlog.client.transport import TransportError
 from streamlog.model.settings.queue import LEASE_MS_MIN
@@ -40,7 +40,7 @@ class ReceiptClient:
     All methods raise ClientError.
     """
 
-    def __init__(self, client: ScheduleOperations) -> None:
+    def __init__(self, client: ScheduledMessageMethods) -> None:
         self._metadata = client._cluster_metadata()  # noqa: SLF001 - this is a part of the client
 
     async def receive(
@@ -59,7 +59,12 @@ class ReceiptClient:
         )
         answer = await call_queue_service(self._metadata, request, pb.ReceiveResponse)
         return [
-            LeasedRecord(each.receipt, record_of(each), each.deliveries, each.first_delivered_at_ms)
+            LeasedRecord(
+                each.receipt,
+                record_from_queue_message(each),
+                each.deliveries,
+                each.first_delivered_at_ms,
+            )
             for each in answer.messages
         ]
 
@@ -125,12 +130,12 @@ async def _query_leases(connection: NodeConnection, start: pb.ConsumeStart) -> S
         await stream.send(pb.ConsumeRequest(start=start).SerializeToString())
         return pb.ConsumeResponse.FromString(await stream.receive() or b"").results
     except TransportError as failure:
-        raise from_transport(failure, connection.address) from None
+        raise error_from_transport(failure, connection.address) from None
     finally:
         stream.cancel()
 
 
-def record_of(message: pb.QueueMessage) -> ConsumerRecord:
+def record_from_queue_message(message: pb.QueueMessage) -> ConsumerRecord:
     """Convert a queue message to the record that a consumer would get."""
     record = message.record
     return ConsumerRecord(
@@ -140,10 +145,10 @@ def record_of(message: pb.QueueMessage) -> ConsumerRecord:
         message.timestamp_ms,
         record.key if record.HasField("key") else None,
         record.value if record.HasField("value") else None,
-        headers_of(record),
+        headers_from_record(record),
     )
 
 
-def headers_of(record: Record) -> Headers:
+def headers_from_record(record: Record) -> Headers:
     """Return a record's headers as (name, value) pairs."""
     return tuple([(h.name, h.value if h.HasField("value") else None) for h in record.headers])

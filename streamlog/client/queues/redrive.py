@@ -13,14 +13,14 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from streamlog.client.arguments import OFFSET_MAX, check_range, check_text, checked_int
 from streamlog.client.errors import local_error
-from streamlog.client.queues.admin import QueueOperations
+from streamlog.client.queues.admin import QueueAdminMethods
 from streamlog.client.queues.calls import call_queue_service
 from streamlog.client.queues.dead_letter import (
     DeadLetter,
     DeadLetterFilter,
     dead_letter_from_record,
 )
-from streamlog.client.queues.sqs_dead_letters import sqs_dead_letter_queue
+from streamlog.client.queues.sqs_dead_letters import find_sqs_dead_letter_queue
 from streamlog.client.records import TopicPartition
 from streamlog.model import offset_ranges
 from streamlog.model.errors import Reason
@@ -43,7 +43,7 @@ class _FoundDeadLetter(NamedTuple):
     place: pb.DeadLetterPlace
 
 
-class DeadLetterOperations(QueueOperations):
+class DeadLetterAdminMethods(QueueAdminMethods):
     """The methods of `Admin` that list, redrive and purge a queue's dead letters."""
 
     _make_consumer: Callable[[], Consumer]
@@ -64,7 +64,7 @@ class DeadLetterOperations(QueueOperations):
         Raises:
             QueueUnknown: The queue does not exist.
         """
-        resolved = await self._fetch_resolved_offsets(name, where, limit)
+        resolved = await self._fetch_redriven_or_purged_offsets(name, where, limit)
         return [each.letter async for each in self._scan_dead_letters(name, resolved, where, limit)]
 
     async def redrive_dead_letters(
@@ -111,7 +111,7 @@ class DeadLetterOperations(QueueOperations):
         check_range("per_second", per_second, 0.001, inf, none=True)
         check_text(name=name)
         is_guarded = not (validate_only or allow_duplicates)
-        if is_guarded and (in_sqs := await sqs_dead_letter_queue(self, name)):
+        if is_guarded and (in_sqs := await find_sqs_dead_letter_queue(self, name)):
             why = f"{in_sqs.redrive_warning} To redrive anyway, pass allow_duplicates=True."
             raise local_error(Reason.INVALID_REQUEST, why)
         return await self._redrive_or_purge(
@@ -145,7 +145,7 @@ class DeadLetterOperations(QueueOperations):
             name, where, limit, inf, redrive=False, only_count=validate_only
         )
 
-    async def _fetch_resolved_offsets(
+    async def _fetch_redriven_or_purged_offsets(
         self, name: str, where: object, limit: object
     ) -> pb.ResolvedDeadLetters:
         """Validate the arguments, and fetch which dead letters were already redriven or purged."""
@@ -170,14 +170,19 @@ class DeadLetterOperations(QueueOperations):
         pairs = [TopicPartition(resolved.topic, n) for n in range(len(bounds))]
         count = 0
         async with self._make_consumer() as consumer:
-            from streamlog.client.scan import OffsetRange, Scan  # It imports the consumer.
+            from streamlog.client.scan import (  # It imports the consumer.
+                OffsetRange,
+                OffsetRangeScan,
+            )
 
             firsts = await consumer.beginning_offsets(pairs)
             ends = await consumer.end_offsets(pairs)
             for pair, done in zip(pairs, bounds, strict=True):
                 span = where.span(pair.partition)
                 start = max(span.start, firsts[pair], done[1] if done[:1] == [0] else 0)
-                scan = Scan(consumer, [OffsetRange(pair, start, min(span.stop, ends[pair]))])
+                scan = OffsetRangeScan(
+                    consumer, [OffsetRange(pair, start, min(span.stop, ends[pair]))]
+                )
                 async with aclosing(scan.records()) as batches:
                     async for batch in batches:
                         left = (
@@ -204,7 +209,7 @@ class DeadLetterOperations(QueueOperations):
         redrive: bool,
         only_count: bool,
     ) -> int:
-        resolved = await self._fetch_resolved_offsets(name, where, limit)
+        resolved = await self._fetch_redriven_or_purged_offsets(name, where, limit)
         loop = asyncio.get_running_loop()
         places = list[pb.DeadLetterPlace]()
         count = partition = 0

@@ -15,7 +15,7 @@ from contextlib import AsyncExitStack, suppress
 from typing import Any, Final, Protocol, Self
 
 from streamlog.client.arguments import check_text, checked_int, topic_name
-from streamlog.client.callbacks import ON_EXIT, log_failure
+from streamlog.client.callbacks import ON_EXIT, log_callback_failure
 from streamlog.client.consume.consumer import Consumer
 from streamlog.client.errors import (
     ClientError,
@@ -33,7 +33,13 @@ from streamlog.client.operate.admin import Admin
 from streamlog.client.produce.producer import Producer
 from streamlog.client.produce.record_encoder import BYTES_LIKE, Headers
 from streamlog.client.queues.handlers import CONCURRENCY_MAX
-from streamlog.client.queues.message import Duration, Message, duration_ms, error_text, log_fields
+from streamlog.client.queues.message import (
+    Duration,
+    Message,
+    duration_ms,
+    error_text,
+    message_log_fields,
+)
 from streamlog.client.queues.message_sender import headers_without
 from streamlog.client.queues.queue import Queue
 from streamlog.client.records import ConsumerRecord
@@ -79,7 +85,7 @@ class RequestReplyClient:
         self._client = client
         self._environment = environment
         self._producer: Producer | None = None
-        self._readers: dict[str, tuple[asyncio.Task[ClientError], asyncio.Future[None]]] = {}
+        self._reply_readers: dict[str, tuple[asyncio.Task[ClientError], asyncio.Future[None]]] = {}
         self._pending_requests: dict[bytes | None, _PendingRequest] = {}
 
     async def request_many(
@@ -104,7 +110,7 @@ class RequestReplyClient:
         if not (timeout_ms := duration_ms("timeout", timeout)):
             raise ValueError(f"timeout is {timeout!r}; give seconds above 0, or a timedelta")
         self._producer = self._producer or self._client.producer(linger_ms=0)
-        reader, is_reading = self._reader_of(topic_name(topic))
+        reader, is_reading = self._ensure_reply_reader(topic_name(topic))
         id_ = self._environment.random_bytes(16).hex().encode()
         expires_at_ms = self._environment.clock.wall_ms() + timeout_ms
         self._pending_requests[id_] = waiting
@@ -150,18 +156,20 @@ class RequestReplyClient:
 
     async def close(self) -> None:
         """Stop reading replies. Waiting requests raise ClientClosed."""
-        for reader, _ in list(self._readers.values()):
+        for reader, _ in list(self._reply_readers.values()):
             reader.cancel()
             await asyncio.wait([reader])
 
-    def _reader_of(self, topic: str) -> tuple[asyncio.Task[ClientError], asyncio.Future[None]]:
-        if topic not in self._readers:
+    def _ensure_reply_reader(
+        self, topic: str
+    ) -> tuple[asyncio.Task[ClientError], asyncio.Future[None]]:
+        if topic not in self._reply_readers:
             is_reading = asyncio.get_running_loop().create_future()
-            self._readers[topic] = (
+            self._reply_readers[topic] = (
                 asyncio.ensure_future(self._read_replies(topic, is_reading)),
                 is_reading,
             )
-        return self._readers[topic]
+        return self._reply_readers[topic]
 
     async def _read_replies(self, topic: str, is_reading: asyncio.Future[None]) -> ClientError:
         pair = f"{topic}.replies", 0
@@ -184,7 +192,7 @@ class RequestReplyClient:
         except ClientError as error:
             return error
         finally:
-            del self._readers[topic]
+            del self._reply_readers[topic]
         return closed_error("client")
 
 
@@ -215,7 +223,7 @@ class Server:
         self._queue_name = queue or f"{topic}.servers"
         self._concurrency = checked_int("concurrency", concurrency, 1, CONCURRENCY_MAX)
         self._serve_task: asyncio.Task[None] | None = None
-        self._exit_request: BaseException | None = None
+        self._pending_exit_error: BaseException | None = None
         self._stack = AsyncExitStack()
 
     async def __aenter__(self) -> Self:
@@ -235,7 +243,7 @@ class Server:
             elif owner is None or owner.done():
                 raise
             else:  # Raising it in this task would end the event loop before the owner cleans up.
-                self._exit_request = error
+                self._pending_exit_error = error
                 owner.cancel()
 
     async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
@@ -254,8 +262,8 @@ class Server:
                 else:
                     await asyncio.gather(self._serve_task, return_exceptions=True)
             finally:
-                if self._exit_request is not None:
-                    raise self._exit_request from None
+                if self._pending_exit_error is not None:
+                    raise self._pending_exit_error from None
 
     async def wait(self) -> None:
         """Wait until the server ends.
@@ -295,7 +303,7 @@ class Server:
             if value is not None and not isinstance(value, BYTES_LIKE):
                 raise TypeError(f"the handler returned {type(value).__name__}; a reply is bytes")
         except Exception as error:
-            log_failure(self._handler, **log_fields(request))
+            log_callback_failure(self._handler, **message_log_fields(request))
             if tracing := self._queue._tracing:  # noqa: SLF001 - the queue is the server's own
                 tracing.fail_current_span(error)
             await self._reply(request, None, error)

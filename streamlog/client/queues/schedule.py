@@ -67,7 +67,7 @@ class SchedulePage:
     problem: str
 
 
-class ScheduleOperations(ABC):
+class ScheduledMessageMethods(ABC):
     """The methods of `Client` that schedule, list, cancel and reschedule delayed messages."""
 
     @abstractmethod

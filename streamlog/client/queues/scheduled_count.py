@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 TIMEOUT_S: Final = 3
 
 
-async def scheduled_count(admin: Admin, queue: QueueDescription) -> int | None:
+async def count_scheduled_messages(admin: Admin, queue: QueueDescription) -> int | None:
     """Count the messages that are scheduled for a queue's topics. Return None on an error or timeout.
 
     The count includes messages that the queue's filters will leave out.

@@ -17,8 +17,8 @@ from streamlog.client.queues.consume_stream import ConsumeStream, SettlementFutu
 from streamlog.client.queues.message import (
     Message,
     error_text,
-    log_fields,
     log_lost_lease,
+    message_log_fields,
 )
 from streamlog.client.queues.settler import GONE_WHEN_REPEATED, UnarySettler
 from streamlog.client.unclosed import report_at_exit
@@ -39,7 +39,7 @@ UNAWAITED_RESULTS_WAIT_MS: Final = 1_000
 AnyMessage = Message[Any]
 
 
-class Settlements:
+class MessageSettler:
     """Acknowledges, rejects, releases and extends the messages of one `Queue`.
 
     It owns the `ConsumeStream`, which the `Prefetcher` also uses.
@@ -50,24 +50,26 @@ class Settlements:
 
     def __init__(self, metadata: ClusterMetadata, start: pb.ConsumeStart) -> None:
         # A reject can be refused, which must not take other settlements with it.
-        self._settler, self._rejecter = (UnarySettler(metadata, start.queue) for _ in range(2))
-        self.stream = ConsumeStream(metadata, start, self._settler.resend)
-        self._unawaited_acks: list[AnyMessage] = []
+        self._unary_settler, self._reject_settler = (
+            UnarySettler(metadata, start.queue) for _ in range(2)
+        )
+        self.stream = ConsumeStream(metadata, start, self._unary_settler.resend)
+        self._unsent_nowait_acks: list[AnyMessage] = []
         """The messages that `ack_nowait` has collected in this turn of the event loop."""
-        self._unawaited_outcomes: dict[SettlementFuture, None] = {}
-        self._repeated_receipts: set[bytes] = set()
-        """The receipts of those messages in `_unawaited_acks` that may be acknowledged already."""
+        self._pending_nowait_results: dict[SettlementFuture, None] = {}
+        self._maybe_acked_receipts: set[bytes] = set()
+        """The receipts of those messages in `_unsent_nowait_acks` that may be acknowledged already."""
         self._queue = start.queue
-        self._unconfirmed_count = 0
+        self._unconfirmed_ack_count = 0
         """The number of messages given to `ack_nowait` whose outcome is not known yet."""
 
     def __del__(self) -> None:
         """Report unconfirmed acknowledgements to the event loop if the queue was never closed."""
         loop = self._loop
         self._loop = None
-        if loop is not None and self._unconfirmed_count:
+        if loop is not None and self._unconfirmed_ack_count:
             message = (
-                f"the Queue {self._queue} was not closed, and {self._unconfirmed_count} of its"
+                f"the Queue {self._queue} was not closed, and {self._unconfirmed_ack_count} of its"
                 " acknowledgements were not confirmed, so those messages may be delivered again;"
                 " await queue.close(), or leave its `async with` block"
             )
@@ -86,12 +88,12 @@ class Settlements:
 
         Return False if this worker had lost the lease of any of them. Raises ClientError.
         """
-        if (self._unawaited_acks or self._unawaited_outcomes) and any(
+        if (self._unsent_nowait_acks or self._pending_nowait_results) and any(
             each.may_be_acknowledged for each in messages
         ):  # The earlier acknowledgement comes first, and its result decides this one.
-            self._send_unawaited()
+            self._send_nowait_acks()
             self.stream.request_results_now()
-            await asyncio.wait(list(self._unawaited_outcomes))
+            await asyncio.wait(list(self._pending_nowait_results))
         sent_s = asyncio.get_running_loop().time()
         if how == pb.DISPOSITION_EXTEND:
             results = await _await_results(self._send(messages, how, for_ms, ""))
@@ -136,56 +138,59 @@ class Settlements:
         if self._loop is None:
             self._loop = asyncio.get_running_loop()
             report_at_exit(self, self._loop)
-        if not self._unawaited_acks:
-            self._loop.call_soon(self._send_unawaited)
+        if not self._unsent_nowait_acks:
+            self._loop.call_soon(self._send_nowait_acks)
         for each in messages:
             if each.may_be_acknowledged:
-                self._repeated_receipts.add(each.receipt)
+                self._maybe_acked_receipts.add(each.receipt)
             each.is_settled = each.may_be_acknowledged = True
-        self._unawaited_acks += messages
-        self._unconfirmed_count += len(messages)
+        self._unsent_nowait_acks += messages
+        self._unconfirmed_ack_count += len(messages)
 
     async def close(self) -> None:
         """Wait up to `CLOSE_TIMEOUT_S` for the outstanding settlements, and end the stream."""
-        self._send_unawaited()
+        self._send_nowait_acks()
         self.stream.request_results_now()
         loop = asyncio.get_running_loop()
         deadline_s = loop.time() + CLOSE_TIMEOUT_S
         if outcomes := [outcome for _, outcome in self.stream.unconfirmed if not outcome.done()]:
             await asyncio.wait(outcomes, timeout=CLOSE_TIMEOUT_S / 2)
         await self.stream.close()
-        if tasks := [each.send_task for each in (self._settler, self._rejecter) if each.send_task]:
+        if tasks := [
+            each.send_task for each in (self._unary_settler, self._reject_settler) if each.send_task
+        ]:
             await asyncio.wait(tasks, timeout=max(0, deadline_s - loop.time()))
             for task in tasks:
                 task.cancel()
             await asyncio.wait(tasks)
         self._loop = None
-        self._unconfirmed_count = 0
+        self._unconfirmed_ack_count = 0
 
-    def _send_unawaited(self) -> None:
-        messages = self._unawaited_acks
-        self._unawaited_acks = []
-        repeats = self._repeated_receipts
-        self._repeated_receipts = set()
+    def _send_nowait_acks(self) -> None:
+        messages = self._unsent_nowait_acks
+        self._unsent_nowait_acks = []
+        repeats = self._maybe_acked_receipts
+        self._maybe_acked_receipts = set()
         sent_s = asyncio.get_running_loop().time()
         step = SETTLE_RECEIPTS_MAX
         outcomes = self._send(messages, pb.DISPOSITION_ACK, None, "", UNAWAITED_RESULTS_WAIT_MS)
         for number, outcome in enumerate(outcomes):
             part = messages[number * step : (number + 1) * step]
-            self._unawaited_outcomes[outcome] = None
-            outcome.add_done_callback(partial(self._report_unawaited, part, repeats, sent_s))
+            self._pending_nowait_results[outcome] = None
+            outcome.add_done_callback(partial(self._on_nowait_ack_results, part, repeats, sent_s))
 
-    def _report_unawaited(
+    def _on_nowait_ack_results(
         self,
         messages: list[AnyMessage],
         repeats: set[bytes],
         sent_s: float,
         outcome: SettlementFuture,
     ) -> None:
-        del self._unawaited_outcomes[outcome]
+        del self._pending_nowait_results[outcome]
         if isinstance(results := outcome.result(), ClientError):
             LOG.warning(
-                "queue_call_failed", extra={**log_fields(messages[0]), "error": str(results)}
+                "queue_call_failed",
+                extra={**message_log_fields(messages[0]), "error": str(results)},
             )
         elif results.count(pb.SETTLE_RESULT_OK) < len(results):
             _log_late_settlements(messages, results, sent_s)
@@ -194,7 +199,7 @@ class Settlements:
                     each.may_be_acknowledged = False
         # The end of the event loop also causes ClientClosed.
         if self._loop is not None and not isinstance(results, ClientClosed):
-            self._unconfirmed_count -= len(messages)
+            self._unconfirmed_ack_count -= len(messages)
 
     def _send(
         self,
@@ -215,12 +220,14 @@ class Settlements:
             for part in (receipts[first : first + step] for first in range(0, len(receipts), step))
         ]
         if how == pb.DISPOSITION_REJECT:
-            self._rejecter.add(pending)
-        elif self.stream.is_open and self._settler.send_task is None:  # This keeps their order.
+            self._reject_settler.add(pending)
+        elif (
+            self.stream.is_open and self._unary_settler.send_task is None
+        ):  # This keeps their order.
             for each in pending:
                 self.stream.settle(each, results_wait_ms)
         else:
-            self._settler.add(pending)
+            self._unary_settler.add(pending)
         return [outcome for _, outcome in pending]
 
 

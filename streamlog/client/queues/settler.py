@@ -28,7 +28,7 @@ class UnarySettler:
         self._metadata = metadata
         self._queue = queue
         self._waiting: deque[PendingSettlement] = deque()
-        self._maybe_applied: set[SettlementFuture] = set()
+        self._possibly_applied_settlements: set[SettlementFuture] = set()
         """The outcomes of the waiting settlements that the cluster may have applied already."""
         self.send_task: asyncio.Task[None] | None = None
 
@@ -43,7 +43,7 @@ class UnarySettler:
 
     def resend(self, pending: list[PendingSettlement]) -> None:
         """Queue the settlements that a broken stream has left unanswered."""
-        self._maybe_applied.update(outcome for _, outcome in pending)
+        self._possibly_applied_settlements.update(outcome for _, outcome in pending)
         self.add(pending)
 
     async def _send_all(self) -> None:
@@ -56,7 +56,7 @@ class UnarySettler:
         finally:
             self.send_task = None
             while self._waiting:
-                self._resolve_next(copy_error(error))
+                self._complete_oldest_settlement(copy_error(error))
 
     async def _send_next_batch(self) -> None:
         request = pb.SettleRequest(queue=self._queue)
@@ -68,17 +68,17 @@ class UnarySettler:
 
         def note_repeat() -> None:
             sent = islice(self._waiting, len(request.settlements))
-            self._maybe_applied.update(outcome for _, outcome in sent)
+            self._possibly_applied_settlements.update(outcome for _, outcome in sent)
 
         response = await call_queue_service(self._metadata, request, pb.SettleResponse, note_repeat)
         results = iter(response.results)
         for settlement in request.settlements:
-            self._resolve_next(list(islice(results, len(settlement.receipts))))
+            self._complete_oldest_settlement(list(islice(results, len(settlement.receipts))))
 
-    def _resolve_next(self, result: list[pb.SettleResult] | ClientError) -> None:
+    def _complete_oldest_settlement(self, result: list[pb.SettleResult] | ClientError) -> None:
         _, outcome = self._waiting.popleft()
-        if outcome in self._maybe_applied and not isinstance(result, ClientError):
+        if outcome in self._possibly_applied_settlements and not isinstance(result, ClientError):
             result = [GONE_WHEN_REPEATED if r == pb.SETTLE_RESULT_GONE else r for r in result]
-        self._maybe_applied.discard(outcome)
+        self._possibly_applied_settlements.discard(outcome)
         if not outcome.done():
             outcome.set_result(result)

@@ -13,8 +13,8 @@ from typing import Final
 from streamlog.client.errors import PermissionDenied, QueueUnknown
 from streamlog.client.queues.admin import (
     DEAD_LETTER_TOPIC_SETTING,
+    QueueAdminMethods,
     QueueDescription,
-    QueueOperations,
 )
 from streamlog.model.text import format_count
 
@@ -57,8 +57,8 @@ class SqsDeadLetterQueue:
         )
 
 
-async def sqs_dead_letter_queue(
-    admin: QueueOperations, queue: str | QueueDescription
+async def find_sqs_dead_letter_queue(
+    admin: QueueAdminMethods, queue: str | QueueDescription
 ) -> SqsDeadLetterQueue | None:
     """Return the SQS dead-letter queue of a queue, or None if it has none. Raises ClientError.
 

@@ -24,8 +24,8 @@ from streamlog.client.errors import (
 )
 from streamlog.client.operate.schemas import (
     SchemaDefinition,
-    SchemaOperations,
     SchemaReference,
+    SchemaRegistryMethods,
     schema_to_proto,
 )
 from streamlog.model.errors import UNIMPLEMENTED, Reason
@@ -54,7 +54,7 @@ class RegistryAbsent(SchemaUnknown):
 
 
 @dataclass(slots=True)
-class _Entry:
+class _CachedSchema:
     schema: Schema
     size_bytes: int
     fresh_until_ms: float
@@ -73,7 +73,7 @@ class SchemaCache:
     Use it on one event loop. It needs no closing, and works for as long as its `Admin` is open.
     """
 
-    def __init__(self, admin: SchemaOperations, *, expects_schemas: bool = False) -> None:
+    def __init__(self, admin: SchemaRegistryMethods, *, expects_schemas: bool = False) -> None:
         """Create an empty cache that fetches schemas through `admin`.
 
         After the registry has reported that it is empty, lookups normally pause for a while. With
@@ -82,7 +82,7 @@ class SchemaCache:
         self._admin = admin
         self._metadata = admin._metadata  # noqa: SLF001  # Both are parts of the client.
         self._now_ms = self._metadata.environment.clock.monotonic_ms
-        self._entries: dict[int, _Entry] = {}
+        self._entries: dict[int, _CachedSchema] = {}
         """The schemas by id, in the order in which they were fetched."""
         self._size_bytes = 0
         self._cached_errors: dict[int | None, tuple[float, ClientError]] = {}
@@ -199,7 +199,7 @@ class SchemaCache:
 
     async def _parse(self, definition: SchemaDefinition, sources: _ReferencedSchemas) -> Schema:
         try:
-            work = partial(_parse_all, definition, sources)
+            work = partial(_parse_with_references, definition, sources)
             schema: Schema = await self._metadata.environment.offload(work)
         except InvalidSchema as error:
             raise local_error(Reason.INVALID_SCHEMA, str(error)) from None
@@ -215,7 +215,7 @@ class SchemaCache:
             len(self._entries) >= SCHEMAS_MAX or self._size_bytes + size_bytes > SCHEMAS_BYTES_MAX
         ):
             self._evict(next(iter(self._entries)))
-        self._entries[schema_id] = _Entry(schema, size_bytes, self._now_ms() + SCHEMA_TTL_MS)
+        self._entries[schema_id] = _CachedSchema(schema, size_bytes, self._now_ms() + SCHEMA_TTL_MS)
         self._size_bytes += size_bytes
         return schema
 
@@ -234,7 +234,7 @@ class SchemaCache:
         self._cached_errors[key] = (self._now_ms() + ERROR_TTL_MS, copy_error(error))
 
 
-def _parse_all(definition: SchemaDefinition, sources: _ReferencedSchemas) -> Schema:
+def _parse_with_references(definition: SchemaDefinition, sources: _ReferencedSchemas) -> Schema:
     parsed: dict[tuple[str, int | None], Schema] = {}
 
     def one(each: SchemaDefinition) -> Schema:

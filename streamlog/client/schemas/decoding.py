@@ -56,7 +56,7 @@ class LenientDecoder:
         self._cache = cache
         self._schemas_by_id: dict[int, Schema | str | None] = {}
         """Each id's schema, or the problem with it, or None if the cluster has no registry."""
-        self._outage: tuple[float, str] = (0, "")
+        self._registry_outage: tuple[float, str] = (0, "")
         """The event loop's time until which no schema is fetched after a failure, and that failure."""
 
     async def load(self, values: Iterable[bytes | None]) -> None:
@@ -101,8 +101,8 @@ class LenientDecoder:
 
     async def _fetch(self, schema_id: int) -> Schema | str | None:
         now = asyncio.get_running_loop().time
-        if now() < self._outage[0] and not self._cache.has(schema_id):
-            return self._outage[1]
+        if now() < self._registry_outage[0] and not self._cache.has(schema_id):
+            return self._registry_outage[1]
         try:
             async with asyncio.timeout(LOAD_TIMEOUT_MS / 1000):
                 return await self._cache.get(schema_id)
@@ -123,5 +123,5 @@ class LenientDecoder:
             problem = f"The schema registry did not answer: {error.message}."
         except TimeoutError:
             problem = f"The schema registry did not answer within {LOAD_TIMEOUT_MS // 1000} s."
-        self._outage = (now() + ERROR_TTL_MS / 1000, problem)
+        self._registry_outage = (now() + ERROR_TTL_MS / 1000, problem)
         return problem

@@ -19,7 +19,7 @@ from uuid import UUID
 from streamlog.client.schemas.objects import ObjectBuilder, to_plain_value
 from streamlog.client.schemas.shapes import ShapeField, TypeShape, shape_of
 from streamlog.schemas import InvalidPayload
-from streamlog.schemas.avro.logical import to_stored
+from streamlog.schemas.avro.logical import encode_logical_value
 from streamlog.schemas.avro.types import AvroType
 from streamlog.schemas.json_text import as_json_text
 
@@ -57,14 +57,14 @@ def derive_schema(annotation: Any, schema_type: str) -> str:
     """Derive an "AVRO" or "JSON" schema from a Python type, and return its text. Raises TypeError."""
     shape = shape_of(annotation)
     schema = (
-        _AvroDerivation().of(shape, "the value")
+        _AvroSchemaDeriver().of(shape, "the value")
         if schema_type == "AVRO"
-        else _JsonSchemaDerivation(shape).document()
+        else _JsonSchemaDeriver(shape).root_schema()
     )
     return json.dumps(schema, default=as_json_text)
 
 
-class _Derivation:
+class _SchemaDeriver:
     """The base class for deriving an Avro schema or a JSON Schema. `where` names a field in errors."""
 
     def __init__(self) -> None:
@@ -82,9 +82,9 @@ class _Derivation:
         return name, is_new
 
     def _check_derivable(self, shape: TypeShape, where: str) -> None:
-        if shape.kind == "map" and _scalar_of(shape.children[0]) is not str:
+        if shape.kind == "map" and _scalar_type_of(shape.children[0]) is not str:
             raise TypeError(f"The keys of {where} must be strings. {_OWN_SCHEMA_HINT}")
-        if shape.kind == "other" or (shape.kind == "choice" and _scalar_of(shape) is None):
+        if shape.kind == "other" or (shape.kind == "choice" and _scalar_type_of(shape) is None):
             kind = shape.python.__name__ if isinstance(shape.python, type) else shape.python
             raise TypeError(f"No schema can be derived for {kind} in {where}. {_OWN_SCHEMA_HINT}")
         records = [each for each in shape.children if each.kind == "record"]
@@ -96,7 +96,7 @@ class _Derivation:
                 )
 
 
-class _AvroDerivation(_Derivation):
+class _AvroSchemaDeriver(_SchemaDeriver):
     """Derives an Avro schema from a Python type."""
 
     def of(self, shape: TypeShape, where: str) -> Any:
@@ -107,7 +107,7 @@ class _AvroDerivation(_Derivation):
             return {"type": "array", "items": self.of(shape.children[0], where)}
         if shape.kind == "map":
             return {"type": "map", "values": self.of(shape.children[1], where)}
-        if (scalar := _scalar_of(shape)) and not _is_avro_enum(shape):
+        if (scalar := _scalar_type_of(shape)) and not _is_avro_enum(shape):
             return _AVRO_TYPES[scalar]
         # A Literal has no name of its own, so it gets that of its field, as in "Order_state".
         own_name = None if isinstance(shape.python, type) else where.rpartition(" ")[2]
@@ -136,10 +136,10 @@ class _AvroDerivation(_Derivation):
 
     def _field_schema(self, field: ShapeField, where: str) -> dict[str, Any]:
         shape = field.shape
-        default = _default_of(field)
+        default = _schema_default_of(field)
         if shape.kind == "union":
             # Older Avro libraries need the default's type to be the first of a union.
-            first = None if default is MISSING else _branch_of(shape, default)
+            first = None if default is MISSING else _union_member_for_value(shape, default)
             children = sorted(shape.children, key=lambda each: each is not first)
             shape = TypeShape("union", shape.python, tuple(children))
         described = {"name": field.name, "type": self.of(shape, where)}
@@ -153,7 +153,7 @@ class _AvroDerivation(_Derivation):
         return described
 
 
-class _JsonSchemaDerivation(_Derivation):
+class _JsonSchemaDeriver(_SchemaDeriver):
     """Derives a JSON Schema from a Python type."""
 
     def __init__(self, root: TypeShape) -> None:
@@ -161,7 +161,7 @@ class _JsonSchemaDerivation(_Derivation):
         self._root = root
         self._definitions: dict[str, Any] = {}
 
-    def document(self) -> dict[str, Any]:
+    def root_schema(self) -> dict[str, Any]:
         root = self._root
         own = (
             self._object_schema(root)
@@ -199,7 +199,7 @@ class _JsonSchemaDerivation(_Derivation):
         name = shape.python.__name__
         properties = {}
         for field in shape.fields:
-            default = _default_of(field)
+            default = _schema_default_of(field)
             described = self._schema_for(field.shape, f"the field {name}.{field.name}")
             properties[field.name] = described | (
                 {} if default is MISSING else {"default": default}
@@ -217,7 +217,7 @@ class _JsonSchemaDerivation(_Derivation):
         }
 
 
-def _scalar_of(shape: TypeShape) -> type | None:
+def _scalar_type_of(shape: TypeShape) -> type | None:
     """Return the Python type of a scalar, or the one that all values of an enum or a `Literal` share.
 
     Return None if there is no such type, or if Avro cannot store it.
@@ -242,11 +242,11 @@ def _distinguishing_fields(record: TypeShape) -> dict[str, tuple[Any, ...]]:
     return {each.name: each.shape.choices for each in record.fields}
 
 
-def _default_of(field: ShapeField) -> Any:
+def _schema_default_of(field: ShapeField) -> Any:
     return None if field.is_required and field.shape.is_optional else to_plain_value(field.default)
 
 
-def _branch_of(union: TypeShape, value: Any) -> TypeShape | None:
+def _union_member_for_value(union: TypeShape, value: Any) -> TypeShape | None:
     for branch in sorted(union.children, key=lambda each: each.python is not type(value)):
         try:
             ObjectBuilder(is_json=False).build(branch, value)
@@ -262,7 +262,7 @@ def _avro_default(shape: TypeShape, value: Any) -> Any:
     Logical types such as dates become their underlying types, and bytes become text.
     """
     if shape.kind == "union":
-        return _avro_default(_branch_of(shape, value) or shape.children[0], value)
+        return _avro_default(_union_member_for_value(shape, value) or shape.children[0], value)
     if shape.kind == "list":
         return [_avro_default(shape.children[0], each) for each in value]
     if shape.kind == "map":
@@ -271,7 +271,7 @@ def _avro_default(shape: TypeShape, value: Any) -> Any:
         present = [each for each in shape.fields if each.name in value]
         return {each.name: _avro_default(each.shape, value[each.name]) for each in present}
     if shape.kind == "scalar" and isinstance(logical := _AVRO_TYPES[shape.python], dict):
-        value = to_stored(
+        value = encode_logical_value(
             AvroType(logical["type"], properties=logical), logical["logicalType"], value
         )
     return value.decode("latin-1") if isinstance(value, bytes) else value

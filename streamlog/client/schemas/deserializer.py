@@ -9,7 +9,7 @@ from streamlog.client.errors import SchemaMismatch, SchemaRejected, SchemaUnknow
 from streamlog.client.extras import require_extra
 from streamlog.client.schemas.cache import SchemaCache
 from streamlog.client.schemas.objects import ObjectBuilder
-from streamlog.client.schemas.serializer import check_class, is_message_class
+from streamlog.client.schemas.serializer import check_class, is_protobuf_class
 from streamlog.client.schemas.shapes import shape_of
 from streamlog.schemas import InvalidPayload, Schema, SchemaType, split_header
 
@@ -27,16 +27,16 @@ class SchemaDeserializer:
     def __init__(self, cache: SchemaCache, check_client: Callable[[], None], into: Any) -> None:
         require_extra("schemas", "fastavro", "jsonschema_rs", "re2")
         self._cache = cache
-        self._check_client = check_client
-        self._message_class = into if is_message_class(into) else None
-        self._shape = None
+        self._check_client_usable = check_client
+        self._message_class = into if is_protobuf_class(into) else None
+        self._result_shape = None
         if into is not None and self._message_class is None:
             wanted = (
                 "a dataclass, a Pydantic model, a Protobuf message class, or a type such as str"
             )
             check_class("into", into, wanted)
-            self._shape = shape_of(into)
-            if self._shape.kind == "other":
+            self._result_shape = shape_of(into)
+            if self._result_shape.kind == "other":
                 raise TypeError(f"into is {into!r:.100}; give {wanted}")
 
     @property
@@ -91,12 +91,12 @@ class SchemaDeserializer:
         if self._message_class is not None:
             return schema.decode_message(payload, self._message_class)
         value = schema.decode(payload, native=True)
-        if self._shape is None:
+        if self._result_shape is None:
             return value
-        return _BUILDERS[schema.schema_type].build(self._shape, value)
+        return _BUILDERS[schema.schema_type].build(self._result_shape, value)
 
     async def _load_schema_for(self, data: bytes) -> None:
-        self._check_client()
+        self._check_client_usable()
         await self._cache.get(_split_id_and_payload(data)[0])
 
     # These methods are for `consume.schema_wait`.

@@ -108,11 +108,13 @@ class ObjectBuilder:
                 for key, each in value.items()
             }
         elif shape.kind == "choice":
-            if (member := _find_choice(shape, value)) is not dataclasses.MISSING:
+            if (member := _find_enum_or_literal(shape, value)) is not dataclasses.MISSING:
                 return member
         elif shape.kind == "other":
             return value
-        raise InvalidPayload(f"must be {_describe_expected(shape)}, but it is {short_repr(value)}")
+        raise InvalidPayload(
+            f"must be {_describe_expected_type(shape)}, but it is {short_repr(value)}"
+        )
 
     def _build_nested(self, step: str | int, shape: TypeShape, value: Any) -> Any:
         try:
@@ -127,7 +129,9 @@ class ObjectBuilder:
         Return that member, and the value converted to it. Raises InvalidPayload if none fits.
         """
         errors = []
-        for branch in sorted(shape.children, key=lambda each: not _fits_exactly(each, value)):
+        for branch in sorted(
+            shape.children, key=lambda each: not _matches_without_conversion(each, value)
+        ):
             try:
                 return branch, self.build(branch, value)
             except InvalidPayload as error:
@@ -135,7 +139,9 @@ class ObjectBuilder:
                     errors.append(error)
         if len(errors) == 1:
             raise errors[0]
-        raise InvalidPayload(f"must be {_describe_expected(shape)}, but it is {short_repr(value)}")
+        raise InvalidPayload(
+            f"must be {_describe_expected_type(shape)}, but it is {short_repr(value)}"
+        )
 
     def _build_record(self, shape: TypeShape, value: dict[str, Any]) -> Any:
         kind = shape.python
@@ -168,7 +174,7 @@ class ObjectBuilder:
                 )
         if self._dry_run:
             return arguments
-        result = _construct(shape, arguments, validates=validates)
+        result = _instantiate_class(shape, arguments, validates=validates)
         for name, each in attributes.items():
             object.__setattr__(result, name, each)
         return result
@@ -185,7 +191,7 @@ def _set_nested(arguments: dict[Any, Any], path: tuple[str | int, ...], value: A
         _set_nested(inner, path[1:], value)
 
 
-def _construct(shape: TypeShape, arguments: dict[str, Any], *, validates: bool) -> Any:
+def _instantiate_class(shape: TypeShape, arguments: dict[str, Any], *, validates: bool) -> Any:
     """Create an instance of a dataclass or a Pydantic model from its arguments.
 
     If the class refuses them, raise InvalidPayload, which names the field as the schema does.
@@ -207,7 +213,7 @@ def _construct(shape: TypeShape, arguments: dict[str, Any], *, validates: bool) 
         raise InvalidPayload(problem, path) from error
 
 
-def _find_choice(shape: TypeShape, value: Any) -> Any:
+def _find_enum_or_literal(shape: TypeShape, value: Any) -> Any:
     """Return the enum member or the `Literal` value that a decoded value matches, or MISSING."""
     for each in shape.choices:
         if to_plain_value(each) == value:
@@ -222,17 +228,17 @@ def _find_choice(shape: TypeShape, value: Any) -> Any:
     return dataclasses.MISSING
 
 
-def _fits_exactly(shape: TypeShape, value: Any) -> bool:
+def _matches_without_conversion(shape: TypeShape, value: Any) -> bool:
     if shape.kind == "record":
         return isinstance(value, dict) and value.keys() == {each.name for each in shape.fields}
     return type(value) is shape.python
 
 
-def _describe_expected(shape: TypeShape) -> str:
+def _describe_expected_type(shape: TypeShape) -> str:
     if shape.kind == "choice":
         return shorten(
             f"one of {', '.join(short_repr(to_plain_value(each)) for each in shape.choices)}"
         )
     if shape.kind == "union":
-        return " or ".join(map(_describe_expected, shape.children))
+        return " or ".join(map(_describe_expected_type, shape.children))
     return "None" if shape.python is NoneType else f"of type {shape.python.__name__}"

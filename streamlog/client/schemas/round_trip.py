@@ -49,9 +49,11 @@ class RoundTripChecker:
         self._shape = shape
         self._schema = schema
         self._is_json = schema.schema_type == SchemaType.JSON
-        self._schema_suffices = not self._is_json and _avro_enforces(shape, set())
+        self._avro_validation_suffices = not self._is_json and _avro_ensures_round_trip(
+            shape, set()
+        )
         self._reader = ObjectBuilder(is_json=self._is_json)
-        self._dry_reader = ObjectBuilder(is_json=self._is_json, dry_run=True)
+        self._dry_run_builder = ObjectBuilder(is_json=self._is_json, dry_run=True)
 
     def check(self, written: Any, data: Any, payload: bytes, *, native: bool) -> None:
         """Raise InvalidPayload if deserializing `payload` would fail, or change the value's types.
@@ -59,28 +61,28 @@ class RoundTripChecker:
         If `native` is False, the value came from JSON and has no types to preserve, so it only has to be
         readable.
         """
-        if self._schema_suffices or _is_unambiguous(self._shape, data):
+        if self._avro_validation_suffices or _is_sure_to_read_back(self._shape, data):
             return
         # Encoding has validated the JSON already.
         decoded = (
             json.loads(payload) if self._is_json else self._schema.decode(payload, native=True)
         )
         if native:
-            self._compare(self._shape, written, data, decoded)
+            self._check_reads_back(self._shape, written, data, decoded)
         else:
             self._reader.build(self._shape, decoded)
 
-    def _compare(self, shape: TypeShape, written: Any, data: Any, decoded: Any) -> None:
+    def _check_reads_back(self, shape: TypeShape, written: Any, data: Any, decoded: Any) -> None:
         if data is None:
             return
         if shape.kind == "union":
-            branch = self._checked_union_branch(shape, written, decoded)
+            branch = self._check_union_member_reads_back(shape, written, decoded)
             if not self._is_json and _is_tagged_union_value(data, decoded):
-                ((label, written),) = _written_items(written, data)
+                ((label, written),) = _pair_keys_with_originals(written, data)
                 data = data[label]
-            self._compare(branch, written, data, decoded)
+            self._check_reads_back(branch, written, data, decoded)
         elif shape.kind == "choice":
-            if to_plain_value(member := self._dry_reader.build(shape, decoded)) != data:
+            if to_plain_value(member := self._dry_run_builder.build(shape, decoded)) != data:
                 raise InvalidPayload(
                     f"is {short_repr(data)}, which would be read as {short_repr(member)}"
                 )
@@ -88,23 +90,25 @@ class RoundTripChecker:
             advice = "Annotate the field with that type, or convert the value"
             raise _wrong_type_error(written, type(decoded).__name__, type(written).__name__, advice)
         elif shape.kind == "record":
-            self._compare_fields(shape, written, data, decoded)
+            self._check_fields_read_back(shape, written, data, decoded)
         elif isinstance(decoded, dict | list) and type(data) is type(decoded):
-            self._compare_items(shape, written, data, decoded)
+            self._check_items_read_back(shape, written, data, decoded)
         else:
-            read = type(self._dry_reader.build(shape, decoded))
+            read = type(self._dry_run_builder.build(shape, decoded))
             if not isinstance(data, (read, *_SUBSTITUTE_TYPES.get(read, ()))):
                 advice = f"Convert it to {read.__name__}"
                 raise _wrong_type_error(data, read.__name__, type(data).__name__, advice)
 
-    def _checked_union_branch(self, union: TypeShape, written: Any, decoded: Any) -> TypeShape:
+    def _check_union_member_reads_back(
+        self, union: TypeShape, written: Any, decoded: Any
+    ) -> TypeShape:
         """Return the member of a union type as which a deserializer would read the value.
 
         Raises InvalidPayload if the application wrote the value as a different member.
         """
         if len(branches := _non_null_branches(union)) == 1 and decoded is not None:
             return branches[0]
-        chosen, read = self._dry_reader.choose_union_branch(union, decoded)
+        chosen, read = self._dry_run_builder.choose_union_branch(union, decoded)
         if chosen.kind in ("scalar", "choice") and read == written:
             return chosen
         own = [each for each in branches if _has_exact_type(each, written)]
@@ -115,9 +119,11 @@ class RoundTripChecker:
             raise _wrong_type_error(written, chosen.name, own[0].name, advice)
         return chosen
 
-    def _compare_items(self, shape: TypeShape, written: Any, data: Any, decoded: Any) -> None:
+    def _check_items_read_back(
+        self, shape: TypeShape, written: Any, data: Any, decoded: Any
+    ) -> None:
         item = shape.children[-1] if shape.children else shape  # The parts of Any are Any.
-        for step, part in _written_items(written, data):
+        for step, part in _pair_keys_with_originals(written, data):
             if isinstance(data, dict) and not isinstance(step, str):
                 raise InvalidPayload(f"has the key {short_repr(step)}, which is not a string")
             if isinstance(data, dict) and step not in decoded:
@@ -126,13 +132,15 @@ class RoundTripChecker:
                 )
             try:
                 if shape.kind == "map":
-                    self._dry_reader.build(shape.children[0], str(step))
-                self._compare(item, part, data[step], decoded[step])
+                    self._dry_run_builder.build(shape.children[0], str(step))
+                self._check_reads_back(item, part, data[step], decoded[step])
             except InvalidPayload as error:
                 error.path.insert(0, step)
                 raise
 
-    def _compare_fields(self, shape: TypeShape, written: Any, data: Any, decoded: Any) -> None:
+    def _check_fields_read_back(
+        self, shape: TypeShape, written: Any, data: Any, decoded: Any
+    ) -> None:
         for field in shape.fields:
             if (name := field.name) not in data or name not in decoded:
                 continue
@@ -141,16 +149,16 @@ class RoundTripChecker:
             else:
                 part = getattr(written, field.attribute, data[name])
             try:
-                self._compare(field.shape, part, data[name], decoded[name])
+                self._check_reads_back(field.shape, part, data[name], decoded[name])
             except InvalidPayload as error:
                 if not (
                     is_pydantic_model(shape.python)
-                    and self._model_restores_field(shape, field, part, decoded)
+                    and self._pydantic_reads_field_back(shape, field, part, decoded)
                 ):
                     error.path.insert(0, name)
                     raise
 
-    def _model_restores_field(
+    def _pydantic_reads_field_back(
         self, model: TypeShape, field: ShapeField, part: Any, decoded: Any
     ) -> bool:
         """Return whether a Pydantic model's own validators can read back a field of the decoded value.
@@ -160,13 +168,13 @@ class RoundTripChecker:
         if getattr(self._reader.build(model, decoded), field.attribute) == part:
             return True
         try:
-            self._dry_reader.build(field.shape, decoded[field.name])
+            self._dry_run_builder.build(field.shape, decoded[field.name])
         except InvalidPayload:
             return True  # The value is in a format of the model's own, which it has just accepted.
         return False
 
 
-def _avro_enforces(shape: TypeShape, seen: set[TypeShape]) -> bool:
+def _avro_ensures_round_trip(shape: TypeShape, seen: set[TypeShape]) -> bool:
     """Return whether Avro's own validation ensures that values of this Python type read back intact.
 
     If so, the values need no further check.
@@ -180,10 +188,10 @@ def _avro_enforces(shape: TypeShape, seen: set[TypeShape]) -> bool:
     if len(kinds) > 1 and set(kinds) != {"scalar"}:
         return False
     parts = (*shape.children, *(each.shape for each in shape.fields))
-    return all(_avro_enforces(each, seen) for each in parts)
+    return all(_avro_ensures_round_trip(each, seen) for each in parts)
 
 
-def _is_unambiguous(shape: TypeShape, data: Any) -> bool:
+def _is_sure_to_read_back(shape: TypeShape, data: Any) -> bool:
     """Return whether a value has exactly its annotated types, so that it is sure to read back intact."""
     kind = type(data)
     if shape.kind == "scalar":
@@ -191,18 +199,19 @@ def _is_unambiguous(shape: TypeShape, data: Any) -> bool:
         return kind is shape.python and (kind is not datetime or MINYEAR < data.year < MAXYEAR)
     if shape.kind == "record" and kind is dict:
         return all(
-            each.name in data and _is_unambiguous(each.shape, data[each.name])
+            each.name in data and _is_sure_to_read_back(each.shape, data[each.name])
             for each in shape.fields
         )
     if shape.kind == "union":
         branches = _non_null_branches(shape)
-        return data is None or (len(branches) == 1 and _is_unambiguous(branches[0], data))
+        return data is None or (len(branches) == 1 and _is_sure_to_read_back(branches[0], data))
     if shape.kind == "list" and kind is list:
-        return all(_is_unambiguous(shape.children[0], each) for each in data)
+        return all(_is_sure_to_read_back(shape.children[0], each) for each in data)
     if shape.kind == "map" and kind is dict:
         keys, item = shape.children
         return all(
-            _is_unambiguous(keys, key) and _is_unambiguous(item, each) for key, each in data.items()
+            _is_sure_to_read_back(keys, key) and _is_sure_to_read_back(item, each)
+            for key, each in data.items()
         )
     return kind in _JSON_TYPES and data in map(to_plain_value, shape.choices)
 
@@ -216,7 +225,7 @@ def _is_tagged_union_value(data: Any, decoded: Any) -> bool:
     return isinstance(data, dict) and len(data) == 1 and next(iter(data)) not in keys
 
 
-def _written_items(written: Any, data: Any) -> Iterator[tuple[Any, Any]]:
+def _pair_keys_with_originals(written: Any, data: Any) -> Iterator[tuple[Any, Any]]:
     """Pair each key or index of the plain dict or list `data` with the application's original item.
 
     The originals come from `written`. If a Pydantic model has replaced the items, those of `data` are

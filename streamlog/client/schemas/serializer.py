@@ -16,8 +16,8 @@ from streamlog.client.errors import SchemaMismatch
 from streamlog.client.operate.schemas import (
     RegisteredSchema,
     SchemaDefinition,
-    SchemaOperations,
     SchemaReference,
+    SchemaRegistryMethods,
     SubjectVersion,
 )
 from streamlog.client.schemas.cache import SchemaCache
@@ -54,8 +54,8 @@ class SchemaSerializer:
         self.schema_type = str(schema.schema_type)
         self._schema = schema
         self._message_name = message
-        self._round_trip = None if shape is None else RoundTripChecker(shape, schema)
-        self._header = join_header(found.schema_id, b"")
+        self._round_trip_checker = None if shape is None else RoundTripChecker(shape, schema)
+        self._schema_id_header = join_header(found.schema_id, b"")
 
     def __call__(self, value: Any) -> bytes:
         """Return the bytes for a key or a value.
@@ -90,20 +90,20 @@ class SchemaSerializer:
         try:
             data = to_plain_value(value)
             payload = self._schema.encode(data, self._message_name, native=native)
-            if self._round_trip is not None:
-                self._round_trip.check(value, data, payload, native=native)
+            if self._round_trip_checker is not None:
+                self._round_trip_checker.check(value, data, payload, native=native)
         except InvalidPayload as error:
             raise SchemaMismatch(
                 f"{error} The schema is version {self.version} of subject {self.subject!r}.",
                 error.field,
             ) from None
-        return self._header + payload
+        return self._schema_id_header + payload
 
     def __repr__(self) -> str:
         return f"<SchemaSerializer of subject {self.subject!r}, version {self.version}>"
 
 
-def is_message_class(kind: object) -> bool:
+def is_protobuf_class(kind: object) -> bool:
     """Return whether `kind` is a Protobuf message class."""
     return isinstance(kind, type) and issubclass(kind, Message)
 
@@ -115,7 +115,7 @@ def check_class(name: str, kind: object, wanted: str) -> None:
 
 
 async def make_serializer(
-    admin: SchemaOperations,
+    admin: SchemaRegistryMethods,
     subject: str,
     schema: Any = None,
     *,
@@ -137,7 +137,7 @@ async def make_serializer(
         definition = found.schema
     elif isinstance(schema, SchemaDefinition):
         definition = schema
-    elif is_message_class(schema):
+    elif is_protobuf_class(schema):
         _check_schema_type(schema_type, "PROTOBUF")
         definition = await _proto_file_definition(schema.DESCRIPTOR.file, admin, register, {})
         message = message or schema.DESCRIPTOR.full_name
@@ -155,7 +155,7 @@ async def make_serializer(
     parsed = await SchemaCache(admin).parse_definition(definition)
     if message is not None:
         _check_message_name(parsed, message)
-    found = found or await _register_or_find(admin, subject, definition, register)
+    found = found or await _register_or_find_schema(admin, subject, definition, register)
     return SchemaSerializer(found, parsed, message, shape)
 
 
@@ -177,8 +177,8 @@ def _check_message_name(schema: Schema, message: str) -> None:
         raise ValueError(f"the serializer {error.problem}") from None
 
 
-async def _register_or_find(
-    admin: SchemaOperations, subject: str, definition: SchemaDefinition, register: bool
+async def _register_or_find_schema(
+    admin: SchemaRegistryMethods, subject: str, definition: SchemaDefinition, register: bool
 ) -> SubjectVersion | RegisteredSchema:
     if register:
         return await admin.register_schema(subject, definition)
@@ -186,7 +186,7 @@ async def _register_or_find(
 
 
 async def _proto_file_definition(
-    file: Any, admin: SchemaOperations, register: bool, versions: dict[str, int]
+    file: Any, admin: SchemaRegistryMethods, register: bool, versions: dict[str, int]
 ) -> SchemaDefinition:
     """Build the schema definition of a .proto file, registering or looking up its imports.
 
@@ -201,7 +201,7 @@ async def _proto_file_definition(
             if path not in versions:
                 definition = await _proto_file_definition(imported, admin, register, versions)
                 versions[path] = (
-                    await _register_or_find(admin, path, definition, register)
+                    await _register_or_find_schema(admin, path, definition, register)
                 ).version
             references.append(SchemaReference(path, path, versions[path]))
     text = base64.b64encode(file.serialized_pb).decode()

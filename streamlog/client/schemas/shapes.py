@@ -139,7 +139,7 @@ def _build_shape(annotation: Any, records: dict[type, TypeShape]) -> TypeShape:
         return TypeShape("other", annotation)
     if origin not in records:
         records[origin] = TypeShape("record", origin)
-        describe = _model_fields if is_pydantic_model(origin) else _dataclass_fields
+        describe = _pydantic_model_fields if is_pydantic_model(origin) else _dataclass_fields
         try:
             records[origin].fields = describe(origin, records)
         except NameError as error:
@@ -160,7 +160,7 @@ def _dataclass_fields(kind: Any, records: dict[type, TypeShape]) -> list[ShapeFi
     return [
         ShapeField(
             each.name,
-            _argument_path(each.name, infos.get(each.name), config),
+            _constructor_input_path(each.name, infos.get(each.name), config),
             each.name,
             _build_shape(hints[each.name], records),
             _constant_default(each.default, each.default_factory),
@@ -171,12 +171,12 @@ def _dataclass_fields(kind: Any, records: dict[type, TypeShape]) -> list[ShapeFi
     ]
 
 
-def _model_fields(kind: Any, records: dict[type, TypeShape]) -> list[ShapeField]:
+def _pydantic_model_fields(kind: Any, records: dict[type, TypeShape]) -> list[ShapeField]:
     kind.model_rebuild()  # This resolves references to classes that were defined later.
     return [
         ShapeField(
             each.serialization_alias or name,
-            _argument_path(name, each, kind.model_config),
+            _constructor_input_path(name, each, kind.model_config),
             name,
             _build_shape(each.annotation, records),
             _constant_default(
@@ -190,7 +190,9 @@ def _model_fields(kind: Any, records: dict[type, TypeShape]) -> list[ShapeField]
     ]
 
 
-def _argument_path(name: str, info: Any, config: abc.Mapping[str, Any]) -> tuple[str | int, ...]:
+def _constructor_input_path(
+    name: str, info: Any, config: abc.Mapping[str, Any]
+) -> tuple[str | int, ...]:
     """Return the keys under which a class expects a field in its input: its name, or a Pydantic alias.
 
     `info` is Pydantic's description of the field. Of several aliases, the first is used.

@@ -20,7 +20,7 @@ from streamlog.client.consume.record_source import Deserializer
 from streamlog.client.errors import ClientError, RecordUndecodable, TableFull, WrongUse
 from streamlog.client.log import LOG
 from streamlog.client.records import ConsumerRecord
-from streamlog.client.tables.watch import ABSENT, RefusedTableValue, TableWatch
+from streamlog.client.tables.watch import ABSENT, TableWatch, UndecodableTableValue
 from streamlog.model.errors import RESOURCE_EXHAUSTED
 from streamlog.model.text import format_count
 
@@ -62,7 +62,7 @@ class TableContents:
         self.size_bytes = 0
         self.ignored_records = 0
         self.generation = 0
-        self._key_error = ""
+        self._first_key_error = ""
         """The first error of the key deserializer, or "" if it has not refused a key."""
         self._has_decoded_key = False
 
@@ -176,7 +176,7 @@ class TableContents:
         try:
             key = self._key_deserializer(record.key)
         except Exception as error:
-            self._key_error = self._key_error or _error_text(error)
+            self._first_key_error = self._first_key_error or _error_text(error)
             return ABSENT
         self._has_decoded_key = True
         try:
@@ -190,9 +190,9 @@ class TableContents:
 
     def check_key_deserializer(self, topic: str) -> None:
         """Raise WrongUse if the key deserializer has failed on every key, which suggests a wrong one."""
-        if self._key_error and not self._has_decoded_key:
+        if self._first_key_error and not self._has_decoded_key:
             raise WrongUse(
-                f"the key_deserializer refused every key of topic {topic} ({self._key_error}); it"
+                f"the key_deserializer refused every key of topic {topic} ({self._first_key_error}); it"
                 " must convert the bytes of a key, as bytes.decode does"
             )
 
@@ -203,14 +203,16 @@ class TableContents:
             return self._value_deserializer(record.value)
         except Exception:
             # The exception is not kept, because its traceback would keep the whole batch alive.
-            return RefusedTableValue(
-                partial(_decode, self._value_deserializer, record._replace(headers=()))
+            return UndecodableTableValue(
+                partial(
+                    _deserialize_or_raise, self._value_deserializer, record._replace(headers=())
+                )
             )
 
     def _count_ignored_record(self, record: ConsumerRecord) -> None:
         self.ignored_records += 1
         if self.ignored_records == 1:
-            refused = f"the key_deserializer refused its key ({self._key_error})"
+            refused = f"the key_deserializer refused its key ({self._first_key_error})"
             why = "it has no key" if record.key is None else refused
             place = {"topic": record.topic, "partition": record.partition, "offset": record.offset}
             LOG.warning("table_record_ignored", extra={**place, "why": why})
@@ -225,7 +227,7 @@ class TableContents:
         )
 
 
-def _decode(deserializer: Deserializer, record: ConsumerRecord) -> Any:
+def _deserialize_or_raise(deserializer: Deserializer, record: ConsumerRecord) -> Any:
     try:
         return deserializer(record.value)
     except Exception as error:

@@ -83,15 +83,15 @@ class TopicReader(Consumer):
             True  # The deserializers only say which schemas to wait for.
         )
         # The leader of an added partition may not know it yet. `_check_topic` notices a deletion.
-        self._fetcher.follows_group = True
+        self._fetcher.is_assigned_by_group = True
         self._topic = topic
         self._on_records = on_records
         self._on_error = on_error
         self._require_compaction = require_compaction
         self._tasks = Tasks(lambda error: self._fail(client_defect_error("table", error)))
-        self._stopping: asyncio.Future[None] | None = None
+        self._stop_task: asyncio.Future[None] | None = None
         self._error: ClientError | None = None
-        self._progress = asyncio.Event()
+        self._progress_made = asyncio.Event()
         self._next_offsets: dict[int, int] = {}
         """The offset of each partition's next record, unless a gap comes first."""
         self.now_ms = self._metadata.environment.session_clock.monotonic_ms
@@ -111,8 +111,8 @@ class TopicReader(Consumer):
 
     async def stop(self) -> None:
         """Stop reading, and disconnect. The shutdown continues even if this call is cancelled."""
-        self._stopping = self._stopping or asyncio.ensure_future(self._stop())
-        await asyncio.shield(self._stopping)
+        self._stop_task = self._stop_task or asyncio.ensure_future(self._stop())
+        await asyncio.shield(self._stop_task)
 
     async def _stop(self) -> None:
         await self._tasks.close()
@@ -128,14 +128,14 @@ class TopicReader(Consumer):
             with suppress(TimeoutError):
                 async with asyncio.timeout(LEADER_PROBE_MS / 1_000):
                     for number, end in bounds.ends.items():
-                        while not self._has_reached(number, end):
-                            self._progress.clear()
-                            await self._progress.wait()
+                        while not self._has_read_to_offset(number, end):
+                            self._progress_made.clear()
+                            await self._progress_made.wait()
                 return bounds
             await self._look_up_bounds()
-            self._raise_lasting_refusal(bounds)
+            self._raise_if_fetches_keep_failing(bounds)
 
-    def _raise_lasting_refusal(self, bounds: TableTopicBounds) -> None:
+    def _raise_if_fetches_keep_failing(self, bounds: TableTopicBounds) -> None:
         now_ms = self._metadata.environment.clock.monotonic_ms()
         for number, end in bounds.ends.items():
             state = self._fetcher.state_of(TopicPartition(self._topic, number))
@@ -145,8 +145,8 @@ class TopicReader(Consumer):
             if error.retriable and now_ms - since_ms >= self._metadata.policy.total_timeout_ms:
                 raise copy_error(error)
 
-    def _has_reached(self, number: int, end: int) -> bool:
-        self._raise_error()
+    def _has_read_to_offset(self, number: int, end: int) -> bool:
+        self._raise_pending_error()
         position = self._source.position_of(TopicPartition(self._topic, number))
         if position is None or position < end:
             return False
@@ -171,15 +171,15 @@ class TopicReader(Consumer):
                     return
                 await asyncio.sleep(RETRY_PAUSE_MS / 1_000)
             else:
-                self._progress.set()  # Empty batches move a position too.
+                self._progress_made.set()  # Empty batches move a position too.
                 await (self._fetcher.wait_for_arrival() if batch is None else asyncio.sleep(0))
 
     def _fail(self, error: ClientError) -> None:
         self._error = error
-        self._progress.set()
+        self._progress_made.set()
         self._on_error()
 
-    def _raise_error(self) -> None:
+    def _raise_pending_error(self) -> None:
         error = self._error
         self._error = None
         if error is not None:
@@ -195,7 +195,7 @@ class TopicReader(Consumer):
         deadline_ms = self.now_ms() + self._metadata.policy.unknown_topic_wait_ms
         attempts = 0
         while True:
-            self._raise_error()
+            self._raise_pending_error()
             try:
                 return await self._fetch_bounds()
             except TopicUnknown:
@@ -213,7 +213,7 @@ class TopicReader(Consumer):
         pairs = [TopicPartition(self._topic, number) for number in range(count)]
         starts = {at.partition: n for at, n in (await self.beginning_offsets(pairs)).items()}
         ids = await self._metadata.partition_ids(pairs)
-        latest = await self._lookup.list_offsets(list(ids.values()), "latest")
+        latest = await self._offset_lookup.list_offsets(list(ids.values()), "latest")
         ends = {each.partition: each.offset for each in latest}
         erasures = {each.partition: each.finished_erasure for each in latest}
         if (await self._metadata.topic(self._topic)).topic_id != self.topic_id:

@@ -14,7 +14,7 @@ The first reader keeps following during such a rebuild. Loading a second copy in
 double the memory, and would never finish for a topic that takes longer to read than its tombstones
 are kept.
 
-Invariant: the contents reflect every record that was acknowledged before `_complete_as_of_ms`.
+Invariant: the contents reflect every record that was acknowledged before `_caught_up_at_ms`.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ from streamlog.client.errors import (
     client_defect_error,
     closed_error,
     copy_error,
-    plain_message,
+    message_without_grpc_prefix,
 )
 from streamlog.client.log import LOG
 from streamlog.client.loop_guard import LoopGuard
@@ -55,7 +55,7 @@ from streamlog.client.tables.reader import (
     TopicReader,
     is_temporary,
 )
-from streamlog.client.tables.watch import TIMEOUT_MS_MAX, TableWatch, application_value
+from streamlog.client.tables.watch import TIMEOUT_MS_MAX, TableWatch, unwrap_table_value
 from streamlog.client.tasks import Tasks
 from streamlog.client.transport import Environment
 
@@ -128,12 +128,12 @@ class Table(Mapping[Any, Any]):
         max_bytes = checked_int("max_bytes", max_bytes, 1, 2**62)
         self._key_deserializer = key_deserializer
         self._contents = TableContents(max_bytes, key_deserializer, value_deserializer)
-        self._check_requested = asyncio.Event()
+        self._catch_up_requested = asyncio.Event()
         """An event that is set to start the next check at once."""
         self._new_reader = partial(
             TopicReader,
             topic,
-            on_error=self._check_requested.set,
+            on_error=self._catch_up_requested.set,
             bootstrap=bootstrap,
             key_deserializer=key_deserializer,
             value_deserializer=value_deserializer,
@@ -143,24 +143,24 @@ class Table(Mapping[Any, Any]):
             environment=environment,
         )
         self._reader = self._new_reader(self._contents.apply, require_compaction=require_compaction)
-        self._rebuild_reader: TopicReader | None = None
+        self._rescan_reader: TopicReader | None = None
         """The reader of the latest rebuild."""
         self._loop_guard = LoopGuard("table")
         self._tasks = Tasks(
             lambda error: self._fail_permanently(client_defect_error("table", error))
         )
         self._started = False
-        self._check_ended = asyncio.Event()
+        self._catch_up_ended = asyncio.Event()
         """An event that is set, and replaced, whenever a check ends."""
-        self._checks_begun = self._last_good_check = 0
-        self._complete_as_of_ms = -math.inf
-        self._verified_gap_count = 0
+        self._catch_ups_begun = self._last_successful_catch_up = 0
+        self._caught_up_at_ms = -math.inf
+        self._harmless_offset_gap_count = 0
         """The number of the reader's offset gaps that are known to hide no tombstone of a table key."""
         self._tombstone_retention_ms = math.inf
         """The topic's `delete.retention.ms` at the last good check."""
-        self._starts: dict[int, int] = {}
+        self._start_offsets: dict[int, int] = {}
         self._last_error: ClientError | None = None
-        self._failure: ClientError | None = None
+        self._fatal_error: ClientError | None = None
         """The error that has permanently ended the table, or None."""
 
     async def __aenter__(self) -> Self:
@@ -181,14 +181,14 @@ class Table(Mapping[Any, Any]):
         self._fail_permanently(closed_error("table"))
         await self._tasks.close()
         await self._reader.stop()
-        if self._rebuild_reader is not None:
-            await self._rebuild_reader.stop()
+        if self._rescan_reader is not None:
+            await self._rescan_reader.stop()
 
     # Reading.
 
     def __getitem__(self, key: Any) -> Any:
         self._check_readable(key)
-        return application_value(self._contents.entries[key].value)
+        return unwrap_table_value(self._contents.entries[key].value)
 
     def __contains__(self, key: object) -> bool:
         self._check_readable(key)
@@ -214,7 +214,7 @@ class Table(Mapping[Any, Any]):
         """
         self._check_readable()
         return {
-            key: application_value(entry.value)
+            key: unwrap_table_value(entry.value)
             for key, entry in self._contents.entries.copy().items()
         }
 
@@ -263,13 +263,13 @@ class Table(Mapping[Any, Any]):
                 f"the keys of this table are bytes, and {key!r:.100} is text; encode it, or open the"
                 " table with key_deserializer=bytes.decode"
             )
-        self._raise_failure()
-        if not self._last_good_check:
+        self._raise_if_failed()
+        if not self._last_successful_catch_up:
             raise WrongUse("the table is not loaded; enter it with `async with`, or await catch_up")
 
-    def _raise_failure(self) -> None:
-        if self._failure is not None:
-            raise copy_error(self._failure) from self._failure.__cause__
+    def _raise_if_failed(self) -> None:
+        if self._fatal_error is not None:
+            raise copy_error(self._fatal_error) from self._fatal_error.__cause__
 
     # Catching up.
 
@@ -301,18 +301,18 @@ class Table(Mapping[Any, Any]):
         timeout_ms = as_ms(timeout_ms)
         check_range("timeout_ms", timeout_ms, 0, TIMEOUT_MS_MAX, none=True)
         self._loop_guard.check()
-        self._raise_failure()
+        self._raise_if_failed()
         if not self._started:
             self._started = True
             self._reader.start()
-            self._tasks.start(self._check_periodically())
-        earlier_checks = self._checks_begun
-        self._check_requested.set()
+            self._tasks.start(self._catch_up_periodically())
+        earlier_checks = self._catch_ups_begun
+        self._catch_up_requested.set()
         try:
             async with asyncio.timeout(None if timeout_ms is None else timeout_ms / 1_000):
-                while self._last_good_check <= earlier_checks:
-                    await self._check_ended.wait()
-                    self._raise_failure()
+                while self._last_successful_catch_up <= earlier_checks:
+                    await self._catch_up_ended.wait()
+                    self._raise_if_failed()
                     if self._last_error is not None:
                         raise copy_error(self._last_error)
         except TimeoutError:
@@ -328,12 +328,12 @@ class Table(Mapping[Any, Any]):
         It is an upper bound, which normally stays below about 5,000 ms. It grows while the table
         cannot reach the cluster or falls behind, and is infinite until the table is loaded.
         """
-        return self._reader.now_ms() - self._complete_as_of_ms
+        return self._reader.now_ms() - self._caught_up_at_ms
 
     @property
     def last_error(self) -> ClientError | None:
         """The error that keeps the table from catching up, or None if none is known."""
-        return self._failure or self._last_error
+        return self._fatal_error or self._last_error
 
     @property
     def size_bytes(self) -> int:
@@ -347,13 +347,13 @@ class Table(Mapping[Any, Any]):
 
     # Checking.
 
-    async def _check_periodically(self) -> None:
+    async def _catch_up_periodically(self) -> None:
         began_ms = self._reader.now_ms()
         while True:
-            self._check_requested.clear()
-            self._checks_begun += 1
+            self._catch_up_requested.clear()
+            self._catch_ups_begun += 1
             try:
-                await self._reconcile_with_topic(max(began_ms, self._complete_as_of_ms))
+                await self._reconcile_with_topic(max(began_ms, self._caught_up_at_ms))
             except ClientError as error:
                 if not is_temporary(error):
                     self._fail_permanently(error)
@@ -363,21 +363,21 @@ class Table(Mapping[Any, Any]):
                 self._wake_callers()
                 await asyncio.sleep(RETRY_PAUSE_MS / 1_000)
             else:
-                self._last_good_check = self._checks_begun
+                self._last_successful_catch_up = self._catch_ups_begun
                 self._last_error = None
                 self._wake_callers()
             with suppress(TimeoutError):
                 async with asyncio.timeout(CHECK_INTERVAL_MS / 1_000):
-                    await self._check_requested.wait()
+                    await self._catch_up_requested.wait()
 
     def _with_table_name(self, error: ClientError) -> ClientError:
         """Add the table's topic to the message of a ConnectionLost, which names only a node's address."""
         if not isinstance(error, ConnectionLost):
             return error
-        what = "catch up" if self._last_good_check else "be loaded"
+        what = "catch up" if self._last_successful_catch_up else "be loaded"
         return type(error)(
             f"the table of topic {self._topic} cannot {what}, because the cluster is not available:"
-            f" {plain_message(error)}",
+            f" {message_without_grpc_prefix(error)}",
             reason=error.reason,
             code=error.code,
             metadata={"topic": self._topic, **error.metadata},
@@ -396,33 +396,33 @@ class Table(Mapping[Any, Any]):
         gaps = reader.gap_count
         erasures = {n: at for n, at in bounds.erasures.items() if at > reader.erasures[n]}
         while erasures or (
-            gaps > self._verified_gap_count
-            and reader.now_ms() - since_ms >= self._trusted_retention_ms()
+            gaps > self._harmless_offset_gap_count
+            and reader.now_ms() - since_ms >= self._safe_tombstone_retention_ms()
         ):
             since_ms = bounds.lookup_started_ms
             earlier_gaps = gaps
-            await self._mark_stored_records()
+            await self._rescan_and_mark_entries()
             # A record may also be missing because a newer one, still unread, has replaced it.
             bounds = await self._read_to_end_without_gaps()
             gaps = reader.gap_count
             removed = await contents.remove(lambda entry: entry.generation < contents.generation)
             # A new leader may still have the erased records. A later check then rebuilds again.
             reader.erasures |= {n: at for n, at in erasures.items() if at <= bounds.erasures[n]}
-            self._verified_gap_count = earlier_gaps
+            self._harmless_offset_gap_count = earlier_gaps
             erasures = {}
             LOG.info("table_rebuilt", extra={"topic": self._topic, "removed_keys": removed})
-        if not self._last_good_check:
+        if not self._last_successful_catch_up:
             contents.check_key_deserializer(self._topic)
         starts = bounds.starts
-        if any(start > self._starts.get(number, 0) for number, start in starts.items()):
+        if any(start > self._start_offsets.get(number, 0) for number, start in starts.items()):
             await contents.remove(lambda entry: entry.offset < starts.get(entry.partition, 0))
         contents.forget_tombstones(bounds.ends)
-        self._complete_as_of_ms = bounds.lookup_started_ms
-        self._verified_gap_count = gaps
-        self._starts = starts
+        self._caught_up_at_ms = bounds.lookup_started_ms
+        self._harmless_offset_gap_count = gaps
+        self._start_offsets = starts
         self._tombstone_retention_ms = reader.tombstone_retention_ms
 
-    def _trusted_retention_ms(self) -> float:
+    def _safe_tombstone_retention_ms(self) -> float:
         return (
             min(self._tombstone_retention_ms, self._reader.tombstone_retention_ms)
             * TRUSTED_RETENTION_FRACTION
@@ -440,11 +440,11 @@ class Table(Mapping[Any, Any]):
             if self._reader.gap_count == gaps:
                 return bounds
 
-    async def _mark_stored_records(self) -> None:
+    async def _rescan_and_mark_entries(self) -> None:
         """Read the whole topic again, and mark the table's entries whose records it still has."""
         self._contents.generation += 1
         reader = self._new_reader(self._contents.mark_still_stored, topic_id=self._reader.topic_id)
-        self._rebuild_reader = reader
+        self._rescan_reader = reader
         reader.start()
         try:
             await reader.read_to_end()
@@ -452,10 +452,10 @@ class Table(Mapping[Any, Any]):
             await reader.stop()
 
     def _fail_permanently(self, failure: ClientError) -> None:
-        self._failure = self._failure or failure
+        self._fatal_error = self._fatal_error or failure
         self._contents.end_watches(failure)
         self._wake_callers()
 
     def _wake_callers(self) -> None:
-        self._check_ended.set()
-        self._check_ended = asyncio.Event()
+        self._catch_up_ended.set()
+        self._catch_up_ended = asyncio.Event()

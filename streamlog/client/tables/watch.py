@@ -26,7 +26,7 @@ ABSENT: Final = object()
 """The value of a key that the table does not have."""
 
 
-class RefusedTableValue(NamedTuple):
+class UndecodableTableValue(NamedTuple):
     """A placeholder in a table for a value that the deserializer failed on.
 
     Reading the key calls the deserializer again, so that the application gets its error.
@@ -69,7 +69,7 @@ class TableWatch:
         self._watches = watches
         """The watches of the same key. The table keeps this set only while a watch refers to it."""
         self._waiting: deque[tuple[Any, Any, Any]] = deque()
-        self._merged: OrderedDict[Any, tuple[Any, Any]] = OrderedDict()
+        self._merged_changes: OrderedDict[Any, tuple[Any, Any]] = OrderedDict()
         """The previous and the latest value of each key that changed after those in `_waiting`."""
         self._arrived = asyncio.Event()
         self._error: ClientError | None = None
@@ -94,13 +94,13 @@ class TableWatch:
         check_range("timeout_ms", timeout_ms, 0, TIMEOUT_MS_MAX, none=True)
         with suppress(TimeoutError):
             async with asyncio.timeout(None if timeout_ms is None else timeout_ms / 1_000):
-                while not (self._waiting or self._merged or self._ended):
+                while not (self._waiting or self._merged_changes or self._ended):
                     self._arrived.clear()
                     await self._arrived.wait()
         if self._waiting:
             return _to_table_change(*self._waiting.popleft())
-        if self._merged:
-            key, values = self._merged.popitem(last=False)
+        if self._merged_changes:
+            key, values = self._merged_changes.popitem(last=False)
             return _to_table_change(key, *values)
         if self._error is not None:
             raise copy_error(self._error) from self._error.__cause__
@@ -109,7 +109,7 @@ class TableWatch:
     def close(self) -> None:
         """End the iteration, and drop the changes that were not taken."""
         self._waiting.clear()
-        self._merged.clear()
+        self._merged_changes.clear()
         self._end(None)
 
     def __aiter__(self) -> Self:
@@ -122,14 +122,16 @@ class TableWatch:
         return change
 
     def _add_change(self, key: Any, previous: Any, value: Any) -> None:
-        if not self._merged and len(self._waiting) < UNMERGED_CHANGES_MAX:
+        if not self._merged_changes and len(self._waiting) < UNMERGED_CHANGES_MAX:
             self._waiting.append((key, previous, value))
         else:
-            previous = self._merged.get(key, (previous,))[0]
+            previous = self._merged_changes.get(key, (previous,))[0]
             if previous is ABSENT and value is ABSENT:
-                del self._merged[key]  # Otherwise short-lived keys would pile up without a bound.
+                del self._merged_changes[
+                    key
+                ]  # Otherwise short-lived keys would pile up without a bound.
             else:
-                self._merged[key] = previous, value
+                self._merged_changes[key] = previous, value
         self._arrived.set()
 
     def _end(self, error: ClientError | None) -> None:
@@ -141,16 +143,16 @@ class TableWatch:
 
 
 def _to_table_change(key: Any, previous: Any, value: Any) -> TableChange:
-    if previous is ABSENT or type(previous) is RefusedTableValue:
+    if previous is ABSENT or type(previous) is UndecodableTableValue:
         previous = None
     if value is ABSENT:
         return TableChange(key, None, previous, deleted=True)
-    return TableChange(key, application_value(value), previous, deleted=False)
+    return TableChange(key, unwrap_table_value(value), previous, deleted=False)
 
 
-def application_value(value: Any) -> Any:
+def unwrap_table_value(value: Any) -> Any:
     """Return a table entry's value. If its deserializer had failed, retry it.
 
     Raises RecordUndecodable if the deserializer fails again.
     """
-    return value.decode() if type(value) is RefusedTableValue else value
+    return value.decode() if type(value) is UndecodableTableValue else value

@@ -158,7 +158,7 @@ class Pipeline:
         self._tracing = tracing_of(environment)
         self._backoff = Backoff(RETRY_MS_FIRST, RETRY_MS_MAX, environment.random)
         self._clock = environment.clock
-        self._batch_records = 1
+        self._next_batch_size = 1
         self._stopping = asyncio.Event()
         self._has_run = False
 
@@ -196,7 +196,7 @@ class Pipeline:
                 async with self._client.consumer(**self._consumer_options) as consumer:
                     failure = await self._process_batches(consumer, producer, transform)
                 if failure is not None:
-                    await self._pause_after(failure)
+                    await self._log_and_pause_before_restart(failure)
 
     def stop(self) -> None:
         """End `run` when the current batch is finished."""
@@ -212,7 +212,7 @@ class Pipeline:
         while not self._stopping.is_set():
             try:
                 arrived = await consumer.getmany(
-                    max_records=self._batch_records, timeout_ms=POLL_MS
+                    max_records=self._next_batch_size, timeout_ms=POLL_MS
                 )
             except RecordUndecodable as error:
                 error.add_note(SKIP_RECORD_HINT)
@@ -223,13 +223,13 @@ class Pipeline:
                 continue
             # The function runs before the transaction begins, so that it holds no reader up.
             records = [each for part in arrived.values() for each in part]
-            results = self._results_for(records)
+            results = self._new_results_for(records)
             began_ms = self._clock.monotonic_ms()
             failure = await transform(results)
             self._adjust_batch_size(len(records), self._clock.monotonic_ms() - began_ms)
             passing = None
             try:
-                await self._commit(consumer, producer, results, range(results.finished_count))
+                await self._commit(consumer, producer, results, range(results.finished_input_count))
             except ClientError as error:
                 passing = _raise_unless_transient(error)
             if failure is not None:
@@ -237,8 +237,8 @@ class Pipeline:
                     cause = failure
                     failure = RuntimeError("the function raised StopIteration")
                     failure.__cause__ = cause
-                self._add_source_notes(
-                    failure, records[results.finished_count], may_skip=passing is None
+                self._add_failed_record_notes(
+                    failure, records[results.finished_input_count], may_skip=passing is None
                 )
                 raise failure
             if passing is not None:
@@ -246,7 +246,7 @@ class Pipeline:
             self._backoff.reset()
         return None
 
-    def _results_for(self, records: list[ConsumerRecord]) -> PipelineResults:
+    def _new_results_for(self, records: list[ConsumerRecord]) -> PipelineResults:
         parts = records, self._key_serializer, self._value_serializer
         if self._tracing is None:
             return PipelineResults(*parts)
@@ -269,7 +269,7 @@ class Pipeline:
             if isinstance(error, ClientError) and error.reason not in _BAD_RECORD_REASONS:
                 raise
             if len(part) == 1:
-                self._add_source_notes(error, results.inputs[part.start], may_skip=True)
+                self._add_failed_record_notes(error, results.inputs[part.start], may_skip=True)
                 raise
         else:
             return
@@ -277,7 +277,7 @@ class Pipeline:
         for half in (part[: len(part) // 2], part[len(part) // 2 :]):
             await self._commit(consumer, producer, results, half)
 
-    def _add_source_notes(
+    def _add_failed_record_notes(
         self, error: Exception, record: ConsumerRecord, *, may_skip: bool
     ) -> None:
         """Add notes to an exception that name the source record, and say whether and how to skip it."""
@@ -300,8 +300,10 @@ class Pipeline:
 
         The last batch had `count` records, and took `took_ms`.
         """
-        most = min(self._max_records, max(self._batch_records, BATCH_GROWTH_MAX * count))
-        self._batch_records = max(1, min(most, int(count * BATCH_TARGET_MS / max(took_ms, 0.001))))
+        most = min(self._max_records, max(self._next_batch_size, BATCH_GROWTH_MAX * count))
+        self._next_batch_size = max(
+            1, min(most, int(count * BATCH_TARGET_MS / max(took_ms, 0.001)))
+        )
 
     async def _apply_function(self, results: PipelineResults) -> Exception | None:
         now_ms = self._clock.monotonic_ms
@@ -324,7 +326,7 @@ class Pipeline:
             return error
         return None
 
-    async def _pause_after(self, failure: ClientError) -> None:
+    async def _log_and_pause_before_restart(self, failure: ClientError) -> None:
         LOG.warning(
             "pipeline_restarted",
             extra={
@@ -334,7 +336,7 @@ class Pipeline:
             },
         )
         with suppress(TimeoutError):
-            async with asyncio.timeout(self._backoff.next_ms() / 1_000):
+            async with asyncio.timeout(self._backoff.next_delay_ms() / 1_000):
                 await self._stopping.wait()
 
 

@@ -11,7 +11,7 @@ from contextlib import ExitStack, contextmanager
 from typing import TYPE_CHECKING, Any
 
 from streamlog.client.produce.record_encoder import BYTES_LIKE, copied_headers
-from streamlog.client.produce.record_forms import Sendable, parts_of
+from streamlog.client.produce.record_forms import Sendable, unpack_record
 from streamlog.client.records import ConsumerRecord
 
 if TYPE_CHECKING:
@@ -28,13 +28,13 @@ class PipelineResults:
         self._key_serializer = keys
         self._value_serializer = values
         self._outputs: list[Sendable] = []
-        self._output_starts = [0]
+        self._first_output_indexes = [0]
         """For each finished input and the next one, the index of its first output."""
 
     @property
-    def finished_count(self) -> int:
+    def finished_input_count(self) -> int:
         """The number of input records that the pipeline's function has finished."""
-        return len(self._output_starts) - 1
+        return len(self._first_output_indexes) - 1
 
     @contextmanager
     def processing(self) -> Iterator[Iterable[ConsumerRecord]]:
@@ -51,7 +51,7 @@ class PipelineResults:
         """
         for output in result if isinstance(result, list | Iterator) else (result,):
             self.add(record, output)
-        self._output_starts.append(len(self._outputs))
+        self._first_output_indexes.append(len(self._outputs))
 
     def add(self, record: ConsumerRecord, output: object) -> None:
         """Serialize and store one output that the pipeline's function made from the input `record`.
@@ -66,7 +66,7 @@ class PipelineResults:
             if type(output) is not bytes and isinstance(output, AsyncIterator):
                 raise TypeError("only the asyncio client runs an asynchronous generator")
             output = record.key, output
-        value, key, timestamp_ms, headers = parts_of(output, lists=False)
+        value, key, timestamp_ms, headers = unpack_record(output, lists=False)
         key = _serialize("key", key, self._key_serializer)
         value = _serialize("value", value, self._value_serializer)
         if timestamp_ms is None and headers is None:
@@ -77,7 +77,9 @@ class PipelineResults:
 
     def outputs(self, part: range) -> list[Sendable]:
         """Return the output records of the inputs whose indexes are in `part`."""
-        return self._outputs[self._output_starts[part.start] : self._output_starts[part.stop]]
+        return self._outputs[
+            self._first_output_indexes[part.start] : self._first_output_indexes[part.stop]
+        ]
 
     def offsets(self, part: range) -> dict[tuple[str, int], int] | None:
         """Return the offsets to commit for the input records whose indexes are in `part`.
@@ -124,7 +126,7 @@ class TracedResults(PipelineResults):
     def add(self, record: ConsumerRecord, output: object) -> None:
         if output is not None:
             super().add(record, output)
-            value, key, timestamp_ms, headers = parts_of(self._outputs[-1], lists=False)
+            value, key, timestamp_ms, headers = unpack_record(self._outputs[-1], lists=False)
             with self._tracing.create_span(self._target, headers) as with_context:
                 self._outputs[-1] = key, value, timestamp_ms, with_context
 

@@ -90,11 +90,11 @@ class TransactionalIdSession:
     ) -> None:
         self.name = name
         self._timeout_ms = timeout_ms
-        self._make_writer = make_writer
-        self.group_calls = CoordinatorRouter(metadata)
+        self._make_record_producer = make_writer
+        self.group_coordinator_router = CoordinatorRouter(metadata)
         self._calls = TransactionCoordinatorRouter(metadata)
-        self._turn_lock = asyncio.Lock()
-        self._turns_taken = 0
+        self._transaction_lock = asyncio.Lock()
+        self._lock_acquisition_count = 0
         self._stuck_after_s = (timeout_ms + metadata.policy.total_timeout_ms) / 1_000
         """How long a transaction may block the next one before it is considered stuck."""
         self.owner: object = None
@@ -106,113 +106,118 @@ class TransactionalIdSession:
         self._pending_init: pb.InitTransactionsRequest | None = self._init_request(None)
         """The request that must succeed before the next transaction, if there is one."""
         self._writer: TransactionProducer | None = None
-        self._ending: TransactionEndState | None = None
+        self._transaction_to_end: TransactionEndState | None = None
         """The transaction that has written with `epoch`, until the coordinator has ended it."""
-        self._failure: ClientError | None = None
-        self._idle = asyncio.Event()
-        self._idle.set()
+        self._last_call_error: ClientError | None = None
+        self._coordinator_calls_done = asyncio.Event()
+        self._coordinator_calls_done.set()
         self._tasks = Tasks(self._on_defect)
 
-    async def take_turn(self, owner: object) -> None:
+    async def acquire_transaction_lock(self, owner: object) -> None:
         """Wait until the earlier transactions have ended. Raises WrongUse if one of them is stuck."""
         while True:
-            turns_taken = self._turns_taken
+            turns_taken = self._lock_acquisition_count
             with suppress(TimeoutError):
                 async with asyncio.timeout(
-                    self._stuck_after_s if self._turn_lock.locked() else None
+                    self._stuck_after_s if self._transaction_lock.locked() else None
                 ):
-                    await self._turn_lock.acquire()
+                    await self._transaction_lock.acquire()
                 self.owner = owner
-                self._turns_taken = self._turns_taken + 1
+                self._lock_acquisition_count = self._lock_acquisition_count + 1
                 return
-            if self._turns_taken == turns_taken:
+            if self._lock_acquisition_count == turns_taken:
                 raise WrongUse(
                     f"another transaction of this producer has been open for {self._stuck_after_s:g} s;"
                     " transactions cannot be nested, not even in another task or thread"
                 )
 
-    def pass_turn(self) -> None:
-        """Release the lock from `take_turn`, so that the producer's next transaction can begin."""
+    def release_transaction_lock(self) -> None:
+        """Release the lock from `acquire_transaction_lock`, so that the producer's next transaction can begin."""
         self.owner = None
-        self._turn_lock.release()
+        self._transaction_lock.release()
 
     async def begin(self) -> TransactionProducer:
         """Begin a transaction, and return the producer that will send its records.
 
-        Call `take_turn` first. Raises ClientError.
+        Call `acquire_transaction_lock` first. Raises ClientError.
         """
-        is_idle = self._pending_init is None and self._ending is None
+        is_idle = self._pending_init is None and self._transaction_to_end is None
         if is_idle and self._now_ms() - self._epoch_received_ms >= RENEW_AFTER_MS:
             self._pending_init = self._init_request(self.epoch)
-        await self.wait_for_pending_calls()
-        if error := self.fatal_error or self._failure:
+        await self.wait_for_coordinator_calls()
+        if error := self.fatal_error or self._last_call_error:
             raise copy_error(error)
         if self._writer is None:
-            self._writer = self._make_writer()
+            self._writer = self._make_record_producer()
         identity = ProducerIdentity(self.epoch.producer_id, self.epoch.producer_epoch)
         self._writer._sender.begin_transaction(self.name, identity)  # noqa: SLF001
         return self._writer
 
     def note_write(self, ending: TransactionEndState) -> None:
         """Note that the open transaction is writing, so it must be ended at the coordinator."""
-        self._ending = ending
+        self._transaction_to_end = ending
 
     def note_empty_transaction(self) -> None:
         """Note that the open transaction wrote nothing after all, so no commit request is sent.
 
         The coordinator would refuse to commit a transaction that it has never seen.
         """
-        self._ending = None
+        self._transaction_to_end = None
 
     def end(self, ending: TransactionEndState, *, commit: bool) -> None:
         """Begin to commit or abort an open transaction."""
-        if self._ending is ending and self.fatal_error is None:
+        if self._transaction_to_end is ending and self.fatal_error is None:
             ending.outcome = "unknown" if commit else "aborted"
-            self.start_pending_calls()
+            self.start_coordinator_calls()
         else:
             ending.error = self.fatal_error
             ending.outcome = "committed" if commit and self.fatal_error is None else "aborted"
 
-    def start_pending_calls(self) -> None:
+    def start_coordinator_calls(self) -> None:
         """Start the pending commit, abort or initialization in the background, unless it is running."""
-        is_due = self._pending_init or (self._ending is not None and self._ending.outcome != "open")
-        if is_due and self._idle.is_set() and self.fatal_error is None:
-            self._idle.clear()
-            self._failure = None
-            self._tasks.start(self._make_pending_calls())
+        is_due = self._pending_init or (
+            self._transaction_to_end is not None and self._transaction_to_end.outcome != "open"
+        )
+        if is_due and self._coordinator_calls_done.is_set() and self.fatal_error is None:
+            self._coordinator_calls_done.clear()
+            self._last_call_error = None
+            self._tasks.start(self._make_coordinator_calls())
 
-    async def wait_for_pending_calls(self) -> None:
+    async def wait_for_coordinator_calls(self) -> None:
         """Send any pending commit, abort or initialization to the coordinator, and wait for the end.
 
         This waits for one attempt, which lasts up to the policy's total timeout and may fail.
         """
-        self.start_pending_calls()
-        await self._idle.wait()
+        self.start_coordinator_calls()
+        await self._coordinator_calls_done.wait()
 
-    async def wait_briefly_for_calls(self) -> None:
+    async def wait_briefly_for_coordinator(self) -> None:
         """Wait up to ABORT_WAIT_S for the running calls to the coordinator."""
         with suppress(TimeoutError):
             async with asyncio.timeout(ABORT_WAIT_S):
-                await self._idle.wait()
+                await self._coordinator_calls_done.wait()
 
     async def close(self) -> None:
         """Abort any open transaction, waiting briefly for the coordinator, and stop all tasks."""
         try:
-            if self._ending is not None:
-                if self._ending.outcome == "open":
-                    self.end(self._ending, commit=False)
-                await self.wait_briefly_for_calls()
+            if self._transaction_to_end is not None:
+                if self._transaction_to_end.outcome == "open":
+                    self.end(self._transaction_to_end, commit=False)
+                await self.wait_briefly_for_coordinator()
         finally:
             self.fatal_error = self.fatal_error or closed_error("producer")
             await self._tasks.close()
-            self._idle.set()
-            await self._discard_writer()
+            self._coordinator_calls_done.set()
+            await self._discard_record_producer()
 
-    async def _make_pending_calls(self) -> None:
+    async def _make_coordinator_calls(self) -> None:
         try:
-            if self._ending is not None and self._ending.outcome == "unknown":
-                await self._commit(self._ending)
-            if self._ending is not None:
+            if (
+                self._transaction_to_end is not None
+                and self._transaction_to_end.outcome == "unknown"
+            ):
+                await self._commit(self._transaction_to_end)
+            if self._transaction_to_end is not None:
                 await self._abort()
             if self._pending_init is not None:
                 answer = await self._calls.call(
@@ -224,11 +229,11 @@ class TransactionalIdSession:
                     self._now_ms(),
                 )
         except ClientError as error:
-            self._failure = error
+            self._last_call_error = error
             if error.reason == _FENCED:
                 self._mark_fenced()
         finally:
-            self._idle.set()
+            self._coordinator_calls_done.set()
 
     async def _commit(self, ending: TransactionEndState) -> None:
         """Ask the coordinator to commit the transaction, and record the outcome in `ending`.
@@ -253,13 +258,13 @@ class TransactionalIdSession:
             ending.outcome = "committed"
 
     async def _abort(self) -> None:
-        await self._discard_writer()  # Its records must not get into the next transaction.
+        await self._discard_record_producer()  # Its records must not get into the next transaction.
         try:
             await self._call_end_transaction(commit=False)
         except ClientError as error:
             if error.reason != _EXPIRED:
                 raise
-            self._ending, self._pending_init = None, self._init_request(self.epoch)
+            self._transaction_to_end, self._pending_init = None, self._init_request(self.epoch)
 
     async def _call_end_transaction(
         self, *, commit: bool, on_failure: Callable[[ClientError], None] | None = None
@@ -270,11 +275,15 @@ class TransactionalIdSession:
         answer = await self._calls.call(
             self.name, request, pb.EndTransactionResponse, on_failure=on_failure
         )
-        self.epoch, self._ending, self._epoch_received_ms = answer.next, None, self._now_ms()
+        self.epoch, self._transaction_to_end, self._epoch_received_ms = (
+            answer.next,
+            None,
+            self._now_ms(),
+        )
         if not answer.HasField("next"):
             self._mark_fenced()
 
-    async def _discard_writer(self) -> None:
+    async def _discard_record_producer(self) -> None:
         writer = self._writer
         self._writer = None
         if writer is not None:
@@ -296,4 +305,4 @@ class TransactionalIdSession:
 
     def _on_defect(self, error: BaseException) -> None:
         self.fatal_error = client_defect_error("producer", error)
-        self._idle.set()
+        self._coordinator_calls_done.set()

@@ -81,11 +81,11 @@ class Transaction:
         self._end_state = TransactionEndState()
         self._writer: TransactionProducer | None = None
         """The producer that sends the records. It is set only while the transaction accepts calls."""
-        self._is_used = self._has_turn = False
+        self._is_used = self._holds_transaction_lock = False
         self._is_empty = True
         self._failure: BaseException | None = None
-        self._running_calls = 0
-        self._no_calls = asyncio.Event()
+        self._running_call_count = 0
+        self._call_finished = asyncio.Event()
         self._staged_offsets: list[TransactionOffsets] = []
 
     @property
@@ -110,11 +110,11 @@ class Transaction:
             raise WrongUse("transactions cannot be nested; end the open one first")
         self._is_used = True
         try:
-            await session.take_turn(owner)
-            self._has_turn = True
+            await session.acquire_transaction_lock(owner)
+            self._holds_transaction_lock = True
             self._writer = await session.begin()
         except BaseException:
-            self._release_turn()
+            self._end_and_allow_next()
             raise
 
     async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
@@ -122,9 +122,9 @@ class Transaction:
             if error is None:
                 await self._commit()
         finally:
-            self._release_turn()
+            self._end_and_allow_next()
         if self.outcome == "aborted":
-            await self._session.wait_briefly_for_calls()
+            await self._session.wait_briefly_for_coordinator()
         is_failed_call = error is self._failure and isinstance(error, ClientError)
         if isinstance(error, WrongUse):
             return
@@ -134,9 +134,9 @@ class Transaction:
     async def _commit(self) -> None:
         writer = self._writer
         self._writer = None
-        while self._running_calls and self._failure is None:
-            self._no_calls.clear()
-            await self._no_calls.wait()
+        while self._running_call_count and self._failure is None:
+            self._call_finished.clear()
+            await self._call_finished.wait()
         if writer is None or self._failure is not None or self.outcome != "open":
             return
         try:
@@ -148,10 +148,10 @@ class Transaction:
             if self._is_empty:
                 self._session.note_empty_transaction()
             self._session.end(self._end_state, commit=True)
-            await self._session.wait_for_pending_calls()
+            await self._session.wait_for_coordinator_calls()
             self._notify_consumers_of_commit()
 
-    def _release_turn(self) -> None:
+    def _end_and_allow_next(self) -> None:
         """Let the producer's next transaction start, and abort this one unless its commit has begun.
 
         Calling this again does nothing.
@@ -159,9 +159,9 @@ class Transaction:
         self._writer = None
         if self.outcome == "open":
             self._session.end(self._end_state, commit=False)
-        if self._has_turn:
-            self._has_turn = False
-            self._session.pass_turn()
+        if self._holds_transaction_lock:
+            self._holds_transaction_lock = False
+            self._session.release_transaction_lock()
 
     def _notify_consumers_of_commit(self) -> None:
         while self._staged_offsets and self.outcome == "committed":
@@ -204,12 +204,12 @@ class Transaction:
             self._failure = error
 
     @contextmanager
-    def _tracked_call(self) -> Iterator[TransactionProducer]:
+    def _fail_transaction_on_error(self) -> Iterator[TransactionProducer]:
         """Wrap a call such as `send`, so that the commit waits for it and is prevented if it fails."""
         self._loop_guard.check()
         if self._writer is None:
             raise WrongUse("the transaction is not open; use it inside its `with` block")
-        self._running_calls += 1
+        self._running_call_count += 1
         try:
             if self.outcome != "open" or self._session.fatal_error is not None:
                 raise copy_error(
@@ -220,8 +220,8 @@ class Transaction:
             self._fail(error)
             raise
         finally:
-            self._running_calls -= 1
-            self._no_calls.set()
+            self._running_call_count -= 1
+            self._call_finished.set()
 
     async def send(
         self,
@@ -256,7 +256,7 @@ class Transaction:
             TypeError: The key, the value or a header is not bytes.
             ValueError: An argument is out of range.
         """
-        with self._tracked_call() as writer:
+        with self._fail_transaction_on_error() as writer:
             self._session.note_write(self._end_state)
             self._is_empty = False
             send = partial(
@@ -288,7 +288,7 @@ class Transaction:
             BufferFull: The buffer had no room within `max_block_ms`.
             WrongUse: The transaction is not open.
         """
-        with self._tracked_call() as writer:
+        with self._fail_transaction_on_error() as writer:
             self._session.note_write(self._end_state)
             count = await writer.send_many(topic, records)
             self._is_empty = self._is_empty and not count
@@ -312,7 +312,7 @@ class Transaction:
             WrongUse: The consumer has no `group` or commits automatically, or the transaction is
                 not open.
         """
-        with self._tracked_call():
+        with self._fail_transaction_on_error():
             if not isinstance(consumer, GroupConsumer):
                 raise TypeError(f"consumer is {consumer!r}; give a streamlog.client.Consumer")
             session = self._session
@@ -325,7 +325,9 @@ class Transaction:
                 self._is_empty = False
                 request.transactional_id = session.name
                 request.epoch.CopyFrom(epoch)
-                await session.group_calls.call(request.group, request, StageOffsetsResponse)
+                await session.group_coordinator_router.call(
+                    request.group, request, StageOffsetsResponse
+                )
             self._staged_offsets.append(staging)
 
     async def resolve(self) -> bool:
@@ -345,7 +347,7 @@ class Transaction:
         if self.outcome == "open":
             raise WrongUse("the transaction has not ended; call resolve() after its `with` block")
         if self.outcome == "unknown":
-            await self._session.wait_for_pending_calls()
+            await self._session.wait_for_coordinator_calls()
         if self.outcome == "unknown":
             raise self._not_committed_error()
         self._notify_consumers_of_commit()

@@ -81,7 +81,7 @@ def alter_access(state: MetadataState, command: AlterAccess) -> CommandDecision[
     after = _put_entries(_remove_entries(before, command.remove), command)
     _check_entry_limit(before, after)
     if command.caller:
-        _check_not_locked_out(after, command)
+        _check_caller_not_locked_out(after, command)
     change = AccessChanged(
         _entries_missing_from(before, after),
         tuple(map(without_secrets, _entries_missing_from(after, before))),
@@ -100,11 +100,11 @@ def required_access_features(entries: tuple[AccessEntry, ...]) -> Iterator[tuple
     )
     if any(isinstance(entry, ApiKey) and entry.shared_access for entry in entries):
         yield "API keys with shared access", VERSION_WITH_SHARED_ACCESS
-    if any(map(_is_mqtt_prefix, entries)):
+    if any(map(_is_mqtt_prefix_acl, entries)):
         yield "ACLs on prefixes of MQTT topics", VERSION_WITH_MQTT_PREFIXES
 
 
-def _is_mqtt_prefix(entry: AccessEntry) -> bool:
+def _is_mqtt_prefix_acl(entry: AccessEntry) -> bool:
     return (
         isinstance(entry, Acl) and entry.prefixed and entry.resource_type is ResourceType.MQTT_TOPIC
     )
@@ -143,7 +143,7 @@ def _remove_entries(
     """Return the entries without `removed`, and without any entry that refers to a removed user."""
     left = dict(entries)
     for entry in removed:
-        _check_exists(entries, entry)
+        _check_entry_exists(entries, entry)
         left.pop(entry.key, None)
     if users := {entry.name for entry in removed if isinstance(entry, User)}:
         return {key: entry for key, entry in left.items() if _user_of(entry) not in users}
@@ -160,7 +160,7 @@ def _put_entries(
         if not isinstance(entry, User):
             check_user_exists(after, _user_of(entry))
         elif command.replace_users:
-            _check_exists(entries, entry)
+            _check_entry_exists(entries, entry)
         elif entries.get(entry.key, entry) != entry and not command.merge_credentials:
             raise StreamlogError(Reason.USER_EXISTS, f"the {entry} exists")
     return after
@@ -176,7 +176,7 @@ def _check_entry_limit(before: Mapping[str, AccessEntry], after: Mapping[str, Ac
     added = [entry for key, entry in after.items() if key not in before]
     if all(isinstance(each, Acl) and each.deny for each in added):
         most = ENTRIES_MAX + EXTRA_DENIALS_MAX
-        if len(after) <= most or all(map(_is_total_user_denial, added)):
+        if len(after) <= most or all(map(_denies_user_everything, added)):
             return
         advice = 'remove some, or deny a user ALL on "*"'
     else:
@@ -189,7 +189,7 @@ def _check_entry_limit(before: Mapping[str, AccessEntry], after: Mapping[str, Ac
     )
 
 
-def _is_total_user_denial(denial: AccessEntry) -> bool:
+def _denies_user_everything(denial: AccessEntry) -> bool:
     """Return whether an ACL denies one local user every operation on all resources of one type.
 
     Such ACLs are exempt from the limit on entries, because a user can have only one for each type.
@@ -217,10 +217,10 @@ def _user_of(entry: AccessEntry) -> str:
 def check_user_exists(entries: Mapping[str, AccessEntry], name: str) -> None:
     """Raise UNKNOWN_ACCESS_ENTRY unless `name` is an existing user, an OpenID user or the wildcard."""
     if name != ANY and not name.startswith(OIDC_PREFIX):
-        _check_exists(entries, User(name))
+        _check_entry_exists(entries, User(name))
 
 
-def _check_exists(entries: Mapping[str, AccessEntry], entry: AccessEntry) -> None:
+def _check_entry_exists(entries: Mapping[str, AccessEntry], entry: AccessEntry) -> None:
     if entry.key not in entries:
         what = f'ACL "{entry}"' if isinstance(entry, Acl) else entry.key
         raise StreamlogError(
@@ -228,7 +228,7 @@ def _check_exists(entries: Mapping[str, AccessEntry], entry: AccessEntry) -> Non
         )
 
 
-def _check_not_locked_out(entries: Mapping[str, AccessEntry], command: AlterAccess) -> None:
+def _check_caller_not_locked_out(entries: Mapping[str, AccessEntry], command: AlterAccess) -> None:
     """Raise INVALID_REQUEST if the caller could no longer change users and ACLs after the change."""
     policy = AccessPolicy(entries.values())
     user = command.caller

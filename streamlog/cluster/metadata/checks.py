@@ -18,9 +18,9 @@ from streamlog.model.settings.kafka_topic import (
     DECLARED_KEY_PREFIX,
     DERIVED_SETTINGS,
     TIER_SETTINGS,
-    check_declaration,
-    derived_overrides,
+    check_kafka_prefixed_override,
     is_declaration,
+    overrides_from_kafka_prefixed,
 )
 from streamlog.model.settings.setting import format_for_display, unknown_key_error
 from streamlog.model.settings.topic import (
@@ -130,7 +130,7 @@ def apply_override_changes(
     # Only what is new must be known and in range.
     TopicConfig.from_overrides({key: set_[key] for key in set_ if not is_declaration(key)})
     for key in filter(is_declaration, sorted(set_)):
-        check_declaration(key, set_[key])
+        check_kafka_prefixed_override(key, set_[key])
     merged = {key: value for key, value in before if key not in unset}
     merged.update(set_)
     changed = {*set_, *unset}
@@ -142,9 +142,9 @@ def apply_override_changes(
             merged.pop(name, None)
     if cluster_version >= VERSION_WITH_COMPACTION:
         # Declarations from before this version take effect here, so no later than compaction does.
-        merged |= derived_overrides(merged, CLEANER_SETTINGS)
+        merged |= overrides_from_kafka_prefixed(merged, CLEANER_SETTINGS)
     tiering = TIER_SETTINGS if cluster_version >= VERSION_WITH_TIERED_STORAGE else [REMOTE_STORAGE]
-    merged |= derived_overrides(merged, tiering)
+    merged |= overrides_from_kafka_prefixed(merged, tiering)
     config = TopicConfig.from_stored(merged)
     if config.is_compacted or {MIN_COMPACTION_LAG, MAX_COMPACTION_LAG} & {
         key.removeprefix(DECLARED_KEY_PREFIX) for key in changed
@@ -164,7 +164,7 @@ def apply_override_changes(
     return tuple(sorted(kept.items())), config
 
 
-def refuse_tiering_without_store(overrides: Mapping[str, str], node_id: int) -> None:
+def refuse_tiering_without_object_store(overrides: Mapping[str, str], node_id: int) -> None:
     """Raise INVALID_CONFIG if `overrides` enable tiered storage. Call it if there is no object store."""
     for key in (REMOTE_STORAGE, DECLARED_KEY_PREFIX + REMOTE_STORAGE):
         if key in overrides and TOPIC_SETTINGS[REMOTE_STORAGE].parse(overrides[key]):

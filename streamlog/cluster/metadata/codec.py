@@ -12,7 +12,7 @@ from typing import Final
 from google.protobuf.message import DecodeError
 
 from streamlog.cluster.metadata.records import ClusterVersionRaised, Record
-from streamlog.cluster.metadata.state import MetadataState, adjust_loads, initial_state
+from streamlog.cluster.metadata.state import MetadataState, adjust_node_loads, initial_state
 from streamlog.cluster.v1 import metadata_pb2 as pb
 from streamlog.cluster.v1.metadata_mapping import (
     metadata_state_from_proto,
@@ -84,7 +84,7 @@ def decode_snapshot(data: bytes) -> MetadataState:
         },
         topics_by_name={topic.name: topic for topic in state.topics.values()},
         partition_count=len(partitions),
-        loads=adjust_loads({}, partitions),
+        loads=adjust_node_loads({}, partitions),
         controllers=controllers,
         moving={each.group_id: each for each in partitions if each.moving},
     )

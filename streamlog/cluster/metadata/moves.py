@@ -74,7 +74,7 @@ def reassign_partitions(
         _check_assigned_nodes(state, assignment, partition, command.dead_nodes, command.force)
         replicas = _replicas_for_nodes(state, partition, assignment.node_ids)
         desired[key] = reassigned_partition(partition, replicas, _UNKNOWN_OFFSET)
-        _check_leaving_limit(desired[key], assignment)
+        _check_leaving_replica_limit(desired[key], assignment)
         if replicas != partition.replicas:
             reassignments.append(Reassignment(*key, replicas))
     answer = tuple(desired.values())
@@ -223,7 +223,7 @@ def _check_assigned_nodes(
             )
 
 
-def _check_leaving_limit(desired: Partition, assignment: Assignment) -> None:
+def _check_leaving_replica_limit(desired: Partition, assignment: Assignment) -> None:
     if len(desired.leaving) > LEAVING_REPLICAS_MAX:
         raise _invalid_assignment_error(
             assignment,

@@ -37,7 +37,7 @@ from streamlog.cluster.metadata.records import (
     SetNodeCondition,
     TopicConfigured,
 )
-from streamlog.cluster.metadata.replay import registered_node, was_request_executed
+from streamlog.cluster.metadata.replay import node_after_registration, was_request_executed
 from streamlog.cluster.metadata.state import MetadataState, Node, NodeCondition, Partition
 from streamlog.model.cluster_version import (
     VERSION_WITH_HOSTS,
@@ -52,7 +52,7 @@ CONTROLLERS_MAX = 7
 
 
 @dataclass(frozen=True, slots=True)
-class ClusterVersion:
+class RaiseClusterVersionResult:
     """The response to RaiseClusterVersion."""
 
     version: int
@@ -148,7 +148,7 @@ def register_node(state: MetadataState, command: RegisterNode) -> CommandDecisio
         command.listeners if state.cluster_version >= VERSION_WITH_LISTENERS else (),
         command.host if state.cluster_version >= VERSION_WITH_HOSTS else "",
     )
-    node = registered_node(state, record)
+    node = node_after_registration(state, record)
     if known == node:
         return CommandDecision((), node)
     return CommandDecision((record,), node)
@@ -198,27 +198,27 @@ def set_node_condition(state: MetadataState, command: SetNodeCondition) -> Comma
     records = []
     for each in nodes:
         wanted = (command.condition, command.replacement)
-        changed = (each.condition, each.replacement) != wanted and not _keeps_draining(
+        changed = (each.condition, each.replacement) != wanted and not _must_stay_draining(
             each, nodes, command
         )
         # Validating a maintenance asks whether the node may go down now, whatever its condition is.
         if command.condition is NodeCondition.MAINTENANCE and (changed or command.validate_only):
-            _check_maintenance(state, each, command, affected_nodes)
+            _check_maintenance_is_safe(state, each, command, affected_nodes)
         elif command.condition is NodeCondition.DRAINING and changed:
-            _check_draining(state, each, command, affected_nodes)
+            _check_node_can_drain(state, each, command, affected_nodes)
         if changed:
             records.append(NodeConditionSet(each.node_id, *wanted, command.request_id))
     return CommandDecision(() if command.validate_only else tuple(records), node)
 
 
-def _keeps_draining(node: Node, of_host: list[Node], command: SetNodeCondition) -> bool:
+def _must_stay_draining(node: Node, of_host: list[Node], command: SetNodeCondition) -> bool:
     """Return whether a draining node must ignore a command that begins or ends its host's maintenance."""
     conditions = (command.condition, *(each.condition for each in of_host))
     is_drained = node.condition is NodeCondition.DRAINING
     return command.whole_host and is_drained and NodeCondition.MAINTENANCE in conditions
 
 
-def _check_maintenance(
+def _check_maintenance_is_safe(
     state: MetadataState, node: Node, command: SetNodeCondition, affected_nodes: Collection[NodeId]
 ) -> None:
     """Raise MAJORITY_AT_RISK if the metadata or a partition would lose its majority without the node."""
@@ -273,7 +273,7 @@ def _check_controller_majority(
         )
 
 
-def _check_draining(
+def _check_node_can_drain(
     state: MetadataState, node: Node, command: SetNodeCondition, affected_nodes: Collection[NodeId]
 ) -> None:
     """Raise StreamlogError unless the node's replicas can be copied to other nodes."""
@@ -398,7 +398,7 @@ def raise_cluster_version(
     """Raise the cluster version to one that all nodes support, and respond with the version."""
     version = command.version or max(state.newest_supported_version, state.cluster_version)
     if version == state.cluster_version:
-        return CommandDecision((), ClusterVersion(version))
+        return CommandDecision((), RaiseClusterVersionResult(version))
     if version < state.cluster_version:
         raise StreamlogError(
             Reason.INVALID_REQUEST,
@@ -416,15 +416,17 @@ def raise_cluster_version(
             " every node first",
         )
     marks = (
-        _topic_purpose_records(state)
+        _backfill_topic_purposes(state)
         if state.cluster_version < VERSION_WITH_TOPIC_PURPOSES <= version
         else ()
     )
     records = (*marks, ClusterVersionRaised(version, command.request_id))
-    return CommandDecision(() if command.validate_only else records, ClusterVersion(version))
+    return CommandDecision(
+        () if command.validate_only else records, RaiseClusterVersionResult(version)
+    )
 
 
-def _topic_purpose_records(state: MetadataState) -> Iterator[Record]:
+def _backfill_topic_purposes(state: MetadataState) -> Iterator[Record]:
     """Yield records that add the setting `purpose` to the existing topics of queues and streams.
 
     Older cluster versions did not store that setting, but inferred it.

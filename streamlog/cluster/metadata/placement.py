@@ -61,14 +61,14 @@ class PlacementCandidate:
 
 
 @dataclass(slots=True)
-class _Load:
+class _NodeTopicLoad:
     """A node's counts of replicas and preferred leaders, for the topic that is being placed."""
 
     candidate: PlacementCandidate
     replicas: int
     leaders: int
 
-    def leader_rank(self) -> tuple[int, int, int, int]:
+    def leader_sort_key(self) -> tuple[int, int, int, int]:
         who = self.candidate
         return (who.fallback_tier, self.leaders, who.total_leaders, who.node_id)
 
@@ -76,25 +76,25 @@ class _Load:
 class _NodeChooser:
     """Chooses the replica nodes for one new partition at a time, and tracks the load on each node."""
 
-    def __init__(self, loads: dict[NodeId, _Load]) -> None:
+    def __init__(self, loads: dict[NodeId, _NodeTopicLoad]) -> None:
         self._loads = loads
         nodes = [load.candidate for load in loads.values()]
         self._ring = PlacementRing(nodes, {node.node_id: node.fallback_tier for node in nodes})
         self._shuffle_seed = sum(node.total_replicas for node in nodes)
-        self._is_shuffled = len(nodes) >= _SHUFFLED_FROM_NODES
-        self._weighs_other_topics = True
-        self._tolerated_replica_count = 0
+        self._shuffles_ties = len(nodes) >= _SHUFFLED_FROM_NODES
+        self._counts_load_of_other_topics = True
+        self._equal_load_threshold = 0
         """Nodes with up to this many replicas of the topic count as equally loaded."""
-        self._rack_sizes: Counter[str] = Counter()
-        self._rack_replicas: Counter[str] = Counter()
-        self._rack_totals: Counter[str] = Counter()
+        self._node_count_by_rack: Counter[str] = Counter()
+        self._topic_replicas_by_rack: Counter[str] = Counter()
+        self._total_replicas_by_rack: Counter[str] = Counter()
         first_tier = min(node.fallback_tier for node in nodes)
         for node in nodes:
             if node.fallback_tier == first_tier:
-                self._rack_sizes[node.rack] += 1
-                self._rack_replicas[node.rack] += node.topic_replicas
-                self._rack_totals[node.rack] += node.total_replicas
-        self._load_heap = sorted(map(self._heap_entry, self._ring.suitable_nodes(())))
+                self._node_count_by_rack[node.rack] += 1
+                self._topic_replicas_by_rack[node.rack] += node.topic_replicas
+                self._total_replicas_by_rack[node.rack] += node.total_replicas
+        self._load_heap = sorted(map(self._heap_entry, self._ring.next_replica_candidates(())))
 
     def choose_nodes(self, count: int, partitions_left: int) -> list[NodeId]:
         """Return `count` nodes for the next partition."""
@@ -102,23 +102,23 @@ class _NodeChooser:
         # Other topics only decide who gets the remainder. Before that, they would bring the same
         # nodes together in every round.
         rounds_left = (partitions_left - 1) * count // len(self._loads)
-        self._weighs_other_topics = not (rounds_left and self._is_shuffled)
-        first = self._least_loaded()
-        if not self._ring.is_small:
+        self._counts_load_of_other_topics = not (rounds_left and self._shuffles_ties)
+        first = self._least_loaded_node()
+        if not self._ring.are_all_nodes_near:
             # An exact balance in every round would leave a node little choice among its partners.
-            self._tolerated_replica_count = self._loads[first].replicas + min(
+            self._equal_load_threshold = self._loads[first].replicas + min(
                 rounds_left // 4, _LEEWAY_REPLICAS
             )
         nodes = self._ring.complete_replica_set(first, count, self._rank_node)
         for node_id in nodes:
             load = self._loads[node_id]
             load.replicas += 1
-            self._rack_replicas[load.candidate.rack] += 1
+            self._topic_replicas_by_rack[load.candidate.rack] += 1
         return nodes
 
-    def _least_loaded(self) -> NodeId:
-        if self._ring.is_small:
-            return min(self._ring.suitable_nodes(()), key=self._rank_node)
+    def _least_loaded_node(self) -> NodeId:
+        if self._ring.are_all_nodes_near:
+            return min(self._ring.next_replica_candidates(()), key=self._rank_node)
         while (current := self._heap_entry(self._load_heap[0][-1])) != self._load_heap[0]:
             heapq.heapreplace(self._load_heap, current)
         return current[-1]
@@ -131,19 +131,24 @@ class _NodeChooser:
         load = self._loads[node_id]
         has_partners = load.replicas or load.candidate.total_replicas
         rank = (
-            max(load.replicas, self._tolerated_replica_count),
-            load.candidate.total_replicas if self._weighs_other_topics else 0,
+            max(load.replicas, self._equal_load_threshold),
+            load.candidate.total_replicas if self._counts_load_of_other_topics else 0,
             _shuffle_key(node_id, self._shuffle_seed)
-            if self._is_shuffled and has_partners
+            if self._shuffles_ties and has_partners
             else node_id,
         )
-        if not self._ring.is_small:
+        if not self._ring.are_all_nodes_near:
             return rank
         rack = load.candidate.rack
-        size = self._rack_sizes[rack] or 1
-        if self._is_shuffled:
-            return (self._rack_replicas[rack] / size, *rank)
-        return (self._rack_replicas[rack] / size, self._rack_totals[rack] / size, rack, *rank)
+        size = self._node_count_by_rack[rack] or 1
+        if self._shuffles_ties:
+            return (self._topic_replicas_by_rack[rack] / size, *rank)
+        return (
+            self._topic_replicas_by_rack[rack] / size,
+            self._total_replicas_by_rack[rack] / size,
+            rack,
+            *rank,
+        )
 
 
 def _shuffle_key(node_id: NodeId, turn: int) -> int:
@@ -165,13 +170,13 @@ def place_partitions(
         nodes=len(candidates),
     )
     ordered = sorted(candidates, key=lambda c: c.node_id)
-    loads = {c.node_id: _Load(c, c.topic_replicas, c.topic_leaders) for c in ordered}
+    loads = {c.node_id: _NodeTopicLoad(c, c.topic_replicas, c.topic_leaders) for c in ordered}
     chooser = _NodeChooser(loads)
     sets: list[list[NodeId]] = []
     leaders: list[NodeId] = []
     for left in range(partition_count, 0, -1):
         nodes = chooser.choose_nodes(replication_factor, left)
-        leader = min(nodes, key=lambda node: loads[node].leader_rank())
+        leader = min(nodes, key=lambda node: loads[node].leader_sort_key())
         loads[leader].leaders += 1
         sets.append(nodes)
         leaders.append(leader)
@@ -185,7 +190,7 @@ def place_partitions(
 
 
 def _balance_leaders(
-    sets: list[list[NodeId]], leaders: list[NodeId], loads: dict[NodeId, _Load]
+    sets: list[list[NodeId]], leaders: list[NodeId], loads: dict[NodeId, _NodeTopicLoad]
 ) -> None:
     """Change `leaders`, the preferred leader of each partition, to spread leadership evenly over nodes.
 
@@ -208,7 +213,7 @@ def _shed_one_leadership(
     sets: list[list[NodeId]],
     leaders: list[NodeId],
     led: dict[NodeId, list[int]],
-    loads: dict[NodeId, _Load],
+    loads: dict[NodeId, _NodeTopicLoad],
 ) -> bool:
     """Relieve the node `start` of one leadership, in favour of a node that leads at least two fewer.
 

@@ -32,7 +32,7 @@ from streamlog.cluster.metadata.state import (
     NodeLoad,
     Partition,
     Topic,
-    adjust_loads,
+    adjust_node_loads,
 )
 from streamlog.model.internal_topics import MESSAGING_TOPIC, QUEUES_TOPIC
 
@@ -66,7 +66,7 @@ def placement_candidates(
     state: MetadataState, topic: Topic | None, dead: Collection[NodeId]
 ) -> list[PlacementCandidate]:
     """Return the nodes with their current loads, as candidates for placement."""
-    of_topic = adjust_loads({}, topic.partitions if topic else ())
+    of_topic = adjust_node_loads({}, topic.partitions if topic else ())
     return [
         PlacementCandidate(
             node.node_id,
@@ -101,7 +101,9 @@ class MovePlanner:
     def __init__(self, state: MetadataState, dead: Collection[NodeId] = ()) -> None:
         self._state = state
         self._nodes_in_service = {node.node_id: node for node in nodes_in_service(state, dead)}
-        self._loads = {node_id: state.loads.get(node_id, _NO_LOAD) for node_id in state.nodes}
+        self._loads_by_node = {
+            node_id: state.loads.get(node_id, _NO_LOAD) for node_id in state.nodes
+        }
         self._loads_by_topic: dict[int, dict[NodeId, NodeLoad]] = {}
         self._partitions_by_node: dict[NodeId, dict[int, Partition]] = {}
         """The partitions that balancing may move, as planned, by node and Raft group."""
@@ -120,9 +122,9 @@ class MovePlanner:
         if found is None:
             return None
         nodes = _replace_node(partition.node_ids, gone, found)
-        if found != named and not self._ring.is_small:
+        if found != named and not self._ring.are_all_nodes_near:
             nodes = self._relocate_if_overloaded(partition, nodes, found)
-        return self._apply_to_loads(PlannedMove(partition, nodes))
+        return self._apply_move_to_loads(PlannedMove(partition, nodes))
 
     def plan_replica_count(self, partition: Partition, count: int) -> PlannedMove | None:
         """Plan to grow or shrink a partition to `count` replicas. Return None if nodes are lacking."""
@@ -134,14 +136,14 @@ class MovePlanner:
             if found is None:
                 return None
             nodes.append(found)
-        return self._apply_to_loads(PlannedMove(partition, tuple(nodes)))
+        return self._apply_move_to_loads(PlannedMove(partition, tuple(nodes)))
 
     def plan_balance(self, count: int) -> list[PlannedMove]:
         """Plan at most `count` moves that spread replicas and preferred leaders evenly over the nodes.
 
         Partitions that are already being moved are skipped.
         """
-        fixes = chain(self._plan_host_separation(), self._plan_partner_reduction())
+        fixes = chain(self._plan_host_separation(), self._plan_moves_to_fewer_peers())
         return self._plan_moves(
             count,
             lambda each: (
@@ -157,7 +159,7 @@ class MovePlanner:
         Moving partitions are skipped.
         """
         # Avoid scanning all partitions when the leaders are already balanced.
-        leaders = [load.leaders for load in self._loads.values()]
+        leaders = [load.leaders for load in self._loads_by_node.values()]
         if max(leaders, default=0) - min(leaders, default=0) < 2:
             return []
         return self._plan_moves(count, self._plan_one_leader_move)
@@ -165,9 +167,9 @@ class MovePlanner:
     def _plan_moves(
         self, count: int, choose: Callable[[Collection[Partition]], PlannedMove | None]
     ) -> list[PlannedMove]:
-        present = {partition.group_id: partition for partition in self._settled_partitions()}
+        present = {partition.group_id: partition for partition in self._partitions_not_moving()}
         for partition in present.values():
-            self._index_partition(partition)
+            self._index_partition_by_node(partition)
         moves: dict[int, PlannedMove] = {}
         while len(moves) < count:
             move = choose(present.values())
@@ -179,17 +181,17 @@ class MovePlanner:
             moves[group_id] = PlannedMove(
                 first.partition if first else move.partition, move.node_ids
             )
-            present[group_id] = self._partition_after(move)
+            present[group_id] = self._partition_after_move(move)
             for node_id in move.partition.node_ids:
                 del self._partitions_by_node[node_id][group_id]
-            self._index_partition(present[group_id])
+            self._index_partition_by_node(present[group_id])
         return [move for move in moves.values() if move.node_ids != move.partition.node_ids]
 
-    def _index_partition(self, partition: Partition) -> None:
+    def _index_partition_by_node(self, partition: Partition) -> None:
         for node_id in partition.node_ids:
             self._partitions_by_node.setdefault(node_id, {})[partition.group_id] = partition
 
-    def _settled_partitions(self) -> list[Partition]:
+    def _partitions_not_moving(self) -> list[Partition]:
         return [
             partition
             for topic_id in sorted(self._state.topics)
@@ -206,7 +208,7 @@ class MovePlanner:
         """
         of_topic = self._topic_loads(partition.topic_id)
         return min(
-            self._ring.suitable_nodes(kept),
+            self._ring.next_replica_candidates(kept),
             key=lambda node_id: (
                 of_topic.get(node_id, _NO_LOAD).replicas,
                 *self._load_sort_key(node_id),
@@ -222,22 +224,28 @@ class MovePlanner:
         Another set is tried if the newly `added` node is overloaded, or if the nodes are too far apart in
         the placement ring.
         """
-        average = sum(load.replicas for load in self._loads.values()) / len(self._nodes_in_service)
-        load = self._loads[added].replicas
+        average = sum(load.replicas for load in self._loads_by_node.values()) / len(
+            self._nodes_in_service
+        )
+        load = self._loads_by_node[added].replicas
         if (
             load <= average * DRAIN_LOAD_FACTOR_MAX
-            and self._ring.excess_distance(nodes) <= REPLICA_DISTANCE_MAX
+            and self._ring.distance_over_limit(nodes) <= REPLICA_DISTANCE_MAX
         ):
             return nodes
-        for empty in self._emptiest_nodes(added):
-            other = self._replica_nodes_around(partition, empty)
-            new = [self._loads[each].replicas for each in other if each not in partition.node_ids]
+        for empty in self._least_loaded_nodes(added):
+            other = self._choose_replica_nodes_near(partition, empty)
+            new = [
+                self._loads_by_node[each].replicas
+                for each in other
+                if each not in partition.node_ids
+            ]
             has_room = bool(new) and max(new) < max(load, average * DRAIN_LOAD_FACTOR_MAX)
             if has_room and self._is_placement_no_worse(other, nodes):
                 return other
         return nodes
 
-    def _emptiest_nodes(self, full: NodeId) -> list[NodeId]:
+    def _least_loaded_nodes(self, full: NodeId) -> list[NodeId]:
         """Return the least loaded nodes of the cluster, then of the rack and host of node `full`."""
         nodes = self._state.nodes
         by_load = sorted(self._nodes_in_service, key=self._load_sort_key)
@@ -246,7 +254,7 @@ class MovePlanner:
         lists = (by_load, in_rack, on_host)
         return list(dict.fromkeys(each for some in lists for each in some[:NODES_TRIED_MAX]))
 
-    def _replica_nodes_around(
+    def _choose_replica_nodes_near(
         self, partition: Partition, first: NodeId, *, keep: bool = False
     ) -> tuple[NodeId, ...]:
         """Return new replica nodes for the partition: `first` and its least loaded ring neighbours.
@@ -258,7 +266,12 @@ class MovePlanner:
 
         def rank(node_id: NodeId) -> tuple[int, ...]:
             holds = node_id in present
-            return (keep and not holds, self._loads[node_id].replicas - holds, not holds, node_id)
+            return (
+                keep and not holds,
+                self._loads_by_node[node_id].replicas - holds,
+                not holds,
+                node_id,
+            )
 
         nodes = self._ring.complete_replica_set(first, len(present), rank)
         if len(nodes) < len(present):
@@ -270,7 +283,7 @@ class MovePlanner:
         """Yield moves that give each replica its own host, as far as there are enough hosts."""
         if host_count(self._state.nodes.values()) == len(self._state.nodes):
             return
-        for partition in self._settled_partitions():
+        for partition in self._partitions_not_moving():
             nodes = partition.node_ids
             if self._are_on_distinct_hosts(nodes):
                 continue
@@ -281,24 +294,24 @@ class MovePlanner:
                 ):
                     nodes = _replace_node(nodes, node_id, found)
             if nodes != partition.node_ids:
-                yield self._apply_to_loads(PlannedMove(partition, nodes))
+                yield self._apply_move_to_loads(PlannedMove(partition, nodes))
 
-    def _plan_partner_reduction(self) -> Iterator[PlannedMove]:
+    def _plan_moves_to_fewer_peers(self) -> Iterator[PlannedMove]:
         """Yield moves that relieve nodes that share partitions with too many other nodes.
 
         Each move puts a partition's replicas on nodes that are closer together in the placement ring.
         """
-        if self._ring.is_small:
+        if self._ring.are_all_nodes_near:
             return
         by_nodes: dict[tuple[NodeId, ...], list[Partition]] = {}
-        for partition in self._settled_partitions():
+        for partition in self._partitions_not_moving():
             by_nodes.setdefault(partition.node_ids, []).append(partition)
         sharing: dict[NodeId, set[NodeId]] = {}
         for nodes in by_nodes:
             for node_id in nodes:
                 sharing.setdefault(node_id, set()).update(nodes)
         for nodes, partitions in by_nodes.items():
-            overreach = self._ring.excess_distance(nodes)
+            overreach = self._ring.distance_over_limit(nodes)
             has_too_many = any(len(sharing[each]) - 1 > PARTNERS_MAX for each in nodes)
             can_move = self._are_on_distinct_hosts(nodes) and all(
                 each in self._nodes_in_service for each in nodes
@@ -307,14 +320,14 @@ class MovePlanner:
                 continue
             for partition in partitions:
                 options = [
-                    self._replica_nodes_around(partition, first, keep=True) for first in nodes
+                    self._choose_replica_nodes_near(partition, first, keep=True) for first in nodes
                 ]
                 best = min((len({*each, *nodes}), each) for each in options)[1]
-                if self._ring.excess_distance(best) == overreach or not self._is_placement_no_worse(
-                    best, nodes
-                ):
+                if self._ring.distance_over_limit(
+                    best
+                ) == overreach or not self._is_placement_no_worse(best, nodes):
                     break
-                yield self._apply_to_loads(PlannedMove(partition, best))
+                yield self._apply_move_to_loads(PlannedMove(partition, best))
 
     def _best_node_to_remove(self, partition: Partition, nodes: Sequence[NodeId]) -> NodeId:
         """Return the best node to remove from a partition.
@@ -323,7 +336,7 @@ class MovePlanner:
         preferred leader is spared, and the choice is by most used rack, then by highest load.
         """
         of_topic = self._topic_loads(partition.topic_id)
-        used = self._count_by_rack(nodes)
+        used = self._count_nodes_by_rack(nodes)
 
         def rank(node_id: NodeId) -> tuple[bool, bool, bool, int, int, int, int]:
             node = self._state.nodes.get(node_id)
@@ -333,7 +346,7 @@ class MovePlanner:
                 node_id != nodes[0],
                 used[node.rack if node else ""],
                 of_topic.get(node_id, _NO_LOAD).replicas,
-                self._loads.get(node_id, _NO_LOAD).replicas,
+                self._loads_by_node.get(node_id, _NO_LOAD).replicas,
                 node_id,
             )
 
@@ -344,21 +357,21 @@ class MovePlanner:
         by_load = sorted(self._nodes_in_service, key=self._load_sort_key)
         for full in by_load[: -1 - NODES_TRIED_MAX : -1]:
             held = self._partitions_by_node.get(full, {}).values()
-            for empty in self._emptiest_nodes(full):
-                if self._loads[full].replicas - self._loads[empty].replicas < 2:
+            for empty in self._least_loaded_nodes(full):
+                if self._loads_by_node[full].replicas - self._loads_by_node[empty].replicas < 2:
                     break
                 move = self._best_replica_move(
                     held, full, empty
                 ) or self._best_whole_partition_move(held, empty)
                 if move is not None:
-                    return self._apply_to_loads(move)
+                    return self._apply_move_to_loads(move)
         return None
 
     def _best_replica_move(
         self, partitions: Collection[Partition], full: NodeId, empty: NodeId
     ) -> PlannedMove | None:
         """Return the best move of a replica from `full` to `empty`, or None if there is none."""
-        leads = self._loads[full].leaders > self._loads[empty].leaders
+        leads = self._loads_by_node[full].leaders > self._loads_by_node[empty].leaders
 
         def rank(partition: Partition) -> tuple[int, bool, int]:
             of_topic = self._topic_loads(partition.topic_id)
@@ -384,15 +397,15 @@ class MovePlanner:
 
         Return None if no such move makes the nodes' loads more even.
         """
-        if self._ring.is_small:
+        if self._ring.are_all_nodes_near:
             return None
         best = None
         best_gain = 0
         for old, partition in {each.node_ids: each for each in partitions}.items():
-            new = self._replica_nodes_around(partition, empty)
+            new = self._choose_replica_nodes_near(partition, empty)
             # A positive gain lowers the sum of the squared loads, so balancing comes to an end.
-            gain = sum(self._loads[each].replicas - 1 for each in old if each not in new)
-            gain -= sum(self._loads[each].replicas for each in new if each not in old)
+            gain = sum(self._loads_by_node[each].replicas - 1 for each in old if each not in new)
+            gain -= sum(self._loads_by_node[each].replicas for each in new if each not in old)
             if gain > best_gain and self._is_placement_no_worse(new, old):
                 best = PlannedMove(partition, new)
                 best_gain = gain
@@ -406,16 +419,18 @@ class MovePlanner:
                 node_id
                 for node_id in partition.node_ids[1:]
                 if node_id in self._nodes_in_service
-                and self._loads[leader].leaders - self._loads[node_id].leaders >= 2
-                and not self._moves_queues_needlessly(partition, node_id)
+                and self._loads_by_node[leader].leaders - self._loads_by_node[node_id].leaders >= 2
+                and not self._is_needless_coordinator_move(partition, node_id)
             ]
             if able:
-                least = min(able, key=lambda node_id: (self._loads[node_id].leaders, node_id))
+                least = min(
+                    able, key=lambda node_id: (self._loads_by_node[node_id].leaders, node_id)
+                )
                 rest = [node_id for node_id in partition.node_ids if node_id != least]
-                return self._apply_to_loads(PlannedMove(partition, (least, *rest)))
+                return self._apply_move_to_loads(PlannedMove(partition, (least, *rest)))
         return None
 
-    def _moves_queues_needlessly(self, partition: Partition, to: NodeId) -> bool:
+    def _is_needless_coordinator_move(self, partition: Partition, to: NodeId) -> bool:
         """Return whether giving a queue coordinator's partition to the node `to` would be pointless.
 
         It is pointless if the coordinators are already spread evenly. Messaging places each queue's topic
@@ -433,7 +448,7 @@ class MovePlanner:
 
     # -- bookkeeping -----------------------------------------------------------------------------
 
-    def _count_by_rack(self, nodes: Iterable[NodeId]) -> dict[str, int]:
+    def _count_nodes_by_rack(self, nodes: Iterable[NodeId]) -> dict[str, int]:
         used: dict[str, int] = {}
         for node_id in nodes:
             node = self._state.nodes.get(node_id)
@@ -446,11 +461,11 @@ class MovePlanner:
 
         They must be on distinct hosts, use as many racks, and be as close together in the placement ring.
         """
-        is_as_near = self._ring.excess_distance(new) <= self._ring.excess_distance(old)
+        is_as_near = self._ring.distance_over_limit(new) <= self._ring.distance_over_limit(old)
         return (
             is_as_near
             and self._are_on_distinct_hosts(new)
-            and len(self._count_by_rack(new)) >= len(self._count_by_rack(old))
+            and len(self._count_nodes_by_rack(new)) >= len(self._count_nodes_by_rack(old))
         )
 
     def _are_on_distinct_hosts(self, nodes: Sequence[NodeId]) -> bool:
@@ -460,27 +475,29 @@ class MovePlanner:
         return self._ring.host_of(node_id) in map(self._ring.host_of, others)
 
     def _load_sort_key(self, node_id: NodeId) -> tuple[int, NodeId]:
-        return (self._loads[node_id].replicas, node_id)
+        return (self._loads_by_node[node_id].replicas, node_id)
 
     def _topic_loads(self, topic_id: int) -> dict[NodeId, NodeLoad]:
         loads = self._loads_by_topic.get(topic_id)
         if loads is None:
-            loads = adjust_loads({}, self._state.topics[topic_id].partitions)
+            loads = adjust_node_loads({}, self._state.topics[topic_id].partitions)
             self._loads_by_topic[topic_id] = loads
         return loads
 
-    def _apply_to_loads(self, move: PlannedMove) -> PlannedMove:
+    def _apply_move_to_loads(self, move: PlannedMove) -> PlannedMove:
         """Update the nodes' planned replica and leader counts for this move, and return the move."""
         before = move.partition
-        after = self._partition_after(move)
+        after = self._partition_after_move(move)
         topic_id = before.topic_id
-        of_topic = adjust_loads(self._topic_loads(topic_id), [before], -1)
-        self._loads_by_topic[topic_id] = adjust_loads(of_topic, [after])
-        totals = adjust_loads(adjust_loads(self._loads, [before], -1), [after])
-        self._loads = {node_id: totals.get(node_id, _NO_LOAD) for node_id in self._loads}
+        of_topic = adjust_node_loads(self._topic_loads(topic_id), [before], -1)
+        self._loads_by_topic[topic_id] = adjust_node_loads(of_topic, [after])
+        totals = adjust_node_loads(adjust_node_loads(self._loads_by_node, [before], -1), [after])
+        self._loads_by_node = {
+            node_id: totals.get(node_id, _NO_LOAD) for node_id in self._loads_by_node
+        }
         return move
 
-    def _partition_after(self, move: PlannedMove) -> Partition:
+    def _partition_after_move(self, move: PlannedMove) -> Partition:
         """Return the partition after the move. Only the node ids of its replicas are meaningful."""
         some = move.partition.replicas[0]
         return replace(

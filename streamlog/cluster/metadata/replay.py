@@ -38,8 +38,8 @@ from streamlog.cluster.metadata.state import (
     NodeCondition,
     Partition,
     Topic,
-    adjust_loads,
-    config_of,
+    adjust_node_loads,
+    topic_config_from_overrides,
 )
 
 
@@ -48,7 +48,7 @@ def was_request_executed(state: MetadataState, request_id: int) -> bool:
     return request_id != 0 and request_id in state.recent_requests
 
 
-def registered_node(state: MetadataState, record: NodeRegistered) -> Node:
+def node_after_registration(state: MetadataState, record: NodeRegistered) -> Node:
     """Return the node as it is after this registration."""
     known = state.nodes.get(record.node_id)
     return Node(
@@ -90,12 +90,12 @@ def new_topic(record: TopicCreated, offset: Position) -> Topic:
         record.topic_id,
         record.name,
         _new_partitions(record.topic_id, record.partitions, 0, offset),
-        config_of(record.overrides),
+        topic_config_from_overrides(record.overrides),
         interned(record.overrides),
         1,
         record.request_id,
         record.user,
-        interned(_add_created_partitions((), record.user, len(record.partitions))),
+        interned(_count_partitions_for_creator((), record.user, len(record.partitions))),
         record.slot_bits,
     )
 
@@ -109,11 +109,11 @@ def topic_with_added_partitions(
         topic,
         partitions=topic.partitions + more,
         routing_epoch=topic.routing_epoch + 1,
-        created_partitions=_add_created_partitions(topic.created_partitions, user, len(more)),
+        created_partitions=_count_partitions_for_creator(topic.created_partitions, user, len(more)),
     )
 
 
-def _add_created_partitions(
+def _count_partitions_for_creator(
     before: tuple[CreatedPartitions, ...], user: str, count: int
 ) -> tuple[CreatedPartitions, ...]:
     """Return the partition counts per creator, with `count` more partitions for `user`."""
@@ -149,58 +149,64 @@ def _mutable_topic_tables(state: MetadataState) -> tuple[dict[int, Topic], dict[
 def _apply_record(state: MetadataState, record: Record, offset: Position) -> MetadataState:
     match record:
         case NodeRegistered():
-            return _with_registration(state, record)
+            return _apply_node_registration(state, record)
         case TopicCreated():
-            return _with_request_id(
-                _with_topic(state, new_topic(record, offset)), record.request_id
+            return _remember_request_id(
+                _with_topic_stored(state, new_topic(record, offset)), record.request_id
             )
         case TopicConfigured():
             topic = state.topics.get(record.topic_id)
             if topic is None:
                 return state
-            config = config_of(record.overrides)
+            config = topic_config_from_overrides(record.overrides)
             altered = replace(topic, overrides=record.overrides, config=config)
-            return _with_request_id(_with_topic(state, altered), record.request_id)
+            return _remember_request_id(_with_topic_stored(state, altered), record.request_id)
         case PartitionsAdded():
             topic = state.topics.get(record.topic_id)
             if topic is None:
                 return state
             grown = topic_with_added_partitions(topic, record.partitions, offset, record.user)
-            return _with_request_id(_with_topic(state, grown), record.request_id)
+            return _remember_request_id(_with_topic_stored(state, grown), record.request_id)
         case TopicDeleted():
-            return _with_request_id(_without_topic(state, record.topic_id), record.request_id)
+            return _remember_request_id(
+                _apply_topic_deletion(state, record.topic_id), record.request_id
+            )
         case ProducerIdsAllocated():
             highest = max(state.next_producer_id, record.next_producer_id)
             return replace(state, next_producer_id=highest)
         case NodeConditionSet():
-            return _with_request_id(_with_condition(state, record), record.request_id)
+            return _remember_request_id(_apply_node_condition(state, record), record.request_id)
         case NodeRemoved():
-            return _with_request_id(_without_node(state, record.node_id), record.request_id)
+            return _remember_request_id(
+                _apply_node_removal(state, record.node_id), record.request_id
+            )
         case ControllersSet():
-            return _with_request_id(_with_controllers(state, record.node_ids), record.request_id)
+            return _remember_request_id(
+                _apply_controller_change(state, record.node_ids), record.request_id
+            )
         case ClusterVersionRaised():
             version = max(state.cluster_version, record.version)
-            return _with_request_id(replace(state, cluster_version=version), record.request_id)
+            return _remember_request_id(replace(state, cluster_version=version), record.request_id)
         case PartitionsReassigned():
             for each in record.reassignments:
-                state = _with_reassignment(state, each, offset)
-            return _with_request_id(state, record.request_id)
+                state = _apply_reassignment(state, each, offset)
+            return _remember_request_id(state, record.request_id)
         case PartitionsSettled():
-            return _with_settled_partitions(state, record.partitions)
+            return _apply_finished_moves(state, record.partitions)
         case AccessChanged():
-            return _with_request_id(_with_access(state, record), record.request_id)
+            return _remember_request_id(_apply_access_change(state, record), record.request_id)
         case _:
             assert_never(record)
 
 
-def _with_request_id(state: MetadataState, request_id: int) -> MetadataState:
+def _remember_request_id(state: MetadataState, request_id: int) -> MetadataState:
     if request_id == 0:
         return state
     recent = (*state.recent_requests, request_id)[-RECENT_REQUESTS_MAX:]
     return replace(state, recent_requests=recent)
 
 
-def _with_access(state: MetadataState, record: AccessChanged) -> MetadataState:
+def _apply_access_change(state: MetadataState, record: AccessChanged) -> MetadataState:
     access = dict(state.access)
     for entry in record.removed:
         access.pop(entry.key, None)
@@ -211,7 +217,7 @@ def _with_access(state: MetadataState, record: AccessChanged) -> MetadataState:
 # Nodes.
 
 
-def _with_registration(state: MetadataState, record: NodeRegistered) -> MetadataState:
+def _apply_node_registration(state: MetadataState, record: NodeRegistered) -> MetadataState:
     known = state.nodes.get(record.node_id)
     node_id = record.node_id
     voters = {each.node_id: each.replica_id for each in state.bootstrap_record.membership.voters}
@@ -220,7 +226,7 @@ def _with_registration(state: MetadataState, record: NodeRegistered) -> Metadata
     renewed = before is not None and before != record.metadata_replica_id
     return replace(
         state,
-        nodes={**state.nodes, record.node_id: registered_node(state, record)},
+        nodes={**state.nodes, record.node_id: node_after_registration(state, record)},
         next_metadata_replica_id=max(
             state.next_metadata_replica_id, record.metadata_replica_id + 1
         ),
@@ -228,7 +234,7 @@ def _with_registration(state: MetadataState, record: NodeRegistered) -> Metadata
     )
 
 
-def _with_condition(state: MetadataState, record: NodeConditionSet) -> MetadataState:
+def _apply_node_condition(state: MetadataState, record: NodeConditionSet) -> MetadataState:
     node = state.nodes.get(record.node_id)
     if node is None:
         return state
@@ -236,7 +242,7 @@ def _with_condition(state: MetadataState, record: NodeConditionSet) -> MetadataS
     return replace(state, nodes={**state.nodes, node.node_id: changed})
 
 
-def _without_node(state: MetadataState, node_id: NodeId) -> MetadataState:
+def _apply_node_removal(state: MetadataState, node_id: NodeId) -> MetadataState:
     if node_id not in state.nodes:
         return state
     return replace(
@@ -247,7 +253,7 @@ def _without_node(state: MetadataState, node_id: NodeId) -> MetadataState:
     )
 
 
-def _with_controllers(state: MetadataState, node_ids: tuple[NodeId, ...]) -> MetadataState:
+def _apply_controller_change(state: MetadataState, node_ids: tuple[NodeId, ...]) -> MetadataState:
     return replace(
         state,
         controllers=node_ids,
@@ -285,20 +291,22 @@ def reassigned_partition(
     )
 
 
-def _with_reassignment(
+def _apply_reassignment(
     state: MetadataState, record: Reassignment, offset: Position
 ) -> MetadataState:
     partition = _find_partition(state, record.topic_id, record.partition)
     if partition is None:
         return state
-    return _with_partitions(state, [reassigned_partition(partition, record.replicas, offset)])
+    return _with_partitions_replaced(
+        state, [reassigned_partition(partition, record.replicas, offset)]
+    )
 
 
-def _with_settled_partitions(
+def _apply_finished_moves(
     state: MetadataState, partitions: Iterable[tuple[int, int]]
 ) -> MetadataState:
     found = (_find_partition(state, topic_id, number) for topic_id, number in partitions)
-    return _with_partitions(
+    return _with_partitions_replaced(
         state,
         [
             replace(
@@ -321,7 +329,7 @@ def _find_partition(state: MetadataState, topic_id: int, number: int) -> Partiti
     return topic.partitions[number]
 
 
-def _with_partitions(state: MetadataState, changed: list[Partition]) -> MetadataState:
+def _with_partitions_replaced(state: MetadataState, changed: list[Partition]) -> MetadataState:
     """Return the state with these existing partitions replaced. Each may occur only once."""
     topics, by_name = _mutable_topic_tables(state)
     loads = state.loads
@@ -334,8 +342,8 @@ def _with_partitions(state: MetadataState, changed: list[Partition]) -> Metadata
             moving[partition.group_id] = partition
     for topic_id, numbers in by_topic.items():
         topic = topics[topic_id]
-        loads = adjust_loads(loads, [topic.partitions[number] for number in numbers], -1)
-        loads = adjust_loads(loads, numbers.values())
+        loads = adjust_node_loads(loads, [topic.partitions[number] for number in numbers], -1)
+        loads = adjust_node_loads(loads, numbers.values())
         partitions = tuple(numbers.get(each.number, each) for each in topic.partitions)
         topics[topic_id] = by_name[topic.name] = replace(topic, partitions=partitions)
     return replace(state, loads=loads, moving=moving)
@@ -344,7 +352,7 @@ def _with_partitions(state: MetadataState, changed: list[Partition]) -> Metadata
 # Topics.
 
 
-def _with_topic(state: MetadataState, topic: Topic) -> MetadataState:
+def _with_topic_stored(state: MetadataState, topic: Topic) -> MetadataState:
     before = state.topics.get(topic.topic_id)
     present = len(before.partitions) if before else 0
     more = topic.partitions[present:]
@@ -356,11 +364,11 @@ def _with_topic(state: MetadataState, topic: Topic) -> MetadataState:
         next_topic_id=max(state.next_topic_id, topic.topic_id + 1),
         next_group_id=max(state.next_group_id, max(new_groups, default=0) + 1),
         partition_count=state.partition_count + len(more),
-        loads=adjust_loads(state.loads, more),
+        loads=adjust_node_loads(state.loads, more),
     )
 
 
-def _without_topic(state: MetadataState, topic_id: int) -> MetadataState:
+def _apply_topic_deletion(state: MetadataState, topic_id: int) -> MetadataState:
     topic = state.topics.get(topic_id)
     if topic is None:
         return state
@@ -370,7 +378,7 @@ def _without_topic(state: MetadataState, topic_id: int) -> MetadataState:
     return replace(
         state,
         partition_count=state.partition_count - len(topic.partitions),
-        loads=adjust_loads(state.loads, topic.partitions, -1),
+        loads=adjust_node_loads(state.loads, topic.partitions, -1),
         moving={
             group_id: partition
             for group_id, partition in state.moving.items()

@@ -23,7 +23,7 @@ REPLICA_DISTANCE_MAX: Final = 4
 """How many positions apart in the ring the replicas of one partition may be."""
 
 
-class LocatedNode(Protocol):
+class NodeLocation(Protocol):
     """A node's id, rack and host, which is all that the placement ring needs to know about it."""
 
     @property
@@ -53,9 +53,9 @@ class PlacementRing:
 
     def __init__(
         self,
-        members: Iterable[LocatedNode],
+        members: Iterable[NodeLocation],
         tiers: Mapping[NodeId, int],
-        leaving: Iterable[LocatedNode] = (),
+        leaving: Iterable[NodeLocation] = (),
     ) -> None:
         by_id = sorted(members, key=lambda node: node.node_id)
         self._nodes_in_order = [node.node_id for node in _alternate_racks_and_hosts(by_id)]
@@ -63,22 +63,22 @@ class PlacementRing:
             node_id: place for place, node_id in enumerate(self._nodes_in_order)
         }
         every = (*by_id, *leaving)
-        self._racks = {node.node_id: node.rack for node in every}
-        self._hosts = {node.node_id: node.host for node in every if node.host}
-        self._tiers = tiers
-        self._by_tier_and_rack: dict[tuple[int, str], list[NodeId]] = {}
+        self._rack_by_node = {node.node_id: node.rack for node in every}
+        self._host_by_node = {node.node_id: node.host for node in every if node.host}
+        self._fallback_tier_by_node = tiers
+        self._nodes_by_tier_and_rack: dict[tuple[int, str], list[NodeId]] = {}
         for node_id in sorted(tiers):
-            key = (tiers[node_id], self._racks[node_id])
-            self._by_tier_and_rack.setdefault(key, []).append(node_id)
-        self._suitable_nodes_cache: dict[tuple[NodeId, ...], list[NodeId]] = {}
-        self.is_small = len(by_id) <= 2 * REPLICA_DISTANCE_MAX + 1
+            key = (tiers[node_id], self._rack_by_node[node_id])
+            self._nodes_by_tier_and_rack.setdefault(key, []).append(node_id)
+        self._replica_candidates_cache: dict[tuple[NodeId, ...], list[NodeId]] = {}
+        self.are_all_nodes_near = len(by_id) <= 2 * REPLICA_DISTANCE_MAX + 1
         """Whether the ring is so small that any two nodes are near enough to share a partition."""
 
     def host_of(self, node_id: NodeId) -> str | NodeId:
         """Return the node's host name, or its id if it has none. Equal results mean the same host."""
-        return self._hosts.get(node_id, node_id)
+        return self._host_by_node.get(node_id, node_id)
 
-    def excess_distance(self, nodes: Iterable[NodeId]) -> int:
+    def distance_over_limit(self, nodes: Iterable[NodeId]) -> int:
         """Return how far the widest ring distance between these nodes exceeds the limit, or 0.
 
         The limit is `REPLICA_DISTANCE_MAX` positions.
@@ -96,40 +96,40 @@ class PlacementRing:
             - REPLICA_DISTANCE_MAX
         )
 
-    def suitable_nodes(self, kept: Sequence[NodeId]) -> Sequence[NodeId]:
+    def next_replica_candidates(self, kept: Sequence[NodeId]) -> Sequence[NodeId]:
         """Return the best candidates for a partition's next replica, given its replicas on `kept`.
 
         Candidates are on other hosts than `kept`. The best have the lowest fallback tier, then the rack
-        with the fewest of the partition's replicas, and then the smallest `excess_distance`.
+        with the fewest of the partition's replicas, and then the smallest `distance_over_limit`.
         """
         key = tuple(sorted(kept))
-        if key not in self._suitable_nodes_cache:
-            self._suitable_nodes_cache[key] = self._find_suitable_nodes(key)
-        return self._suitable_nodes_cache[key]
+        if key not in self._replica_candidates_cache:
+            self._replica_candidates_cache[key] = self._find_replica_candidates(key)
+        return self._replica_candidates_cache[key]
 
     def complete_replica_set(
         self, first: NodeId, count: int, rank: Callable[[NodeId], tuple[float | str, ...]]
     ) -> list[NodeId]:
         """Choose `count` replica nodes for a partition, beginning with the node `first`.
 
-        Each further node is the one of `suitable_nodes` with the lowest `rank`. The result is shorter if
+        Each further node is the one of `next_replica_candidates` with the lowest `rank`. The result is shorter if
         there are not enough suitable nodes.
         """
         nodes = [first]
-        while len(nodes) < count and (choices := self.suitable_nodes(nodes)):
+        while len(nodes) < count and (choices := self.next_replica_candidates(nodes)):
             nodes.append(min(choices, key=rank))
         return nodes
 
-    def _find_suitable_nodes(self, kept: Sequence[NodeId]) -> list[NodeId]:
-        racks = [self._racks.get(node_id, "") for node_id in kept]
+    def _find_replica_candidates(self, kept: Sequence[NodeId]) -> list[NodeId]:
+        racks = [self._rack_by_node.get(node_id, "") for node_id in kept]
         hosts = [self.host_of(node_id) for node_id in kept]
 
         def is_free(node_id: NodeId) -> bool:
-            return node_id in self._tiers and self.host_of(node_id) not in hosts
+            return node_id in self._fallback_tier_by_node and self.host_of(node_id) not in hosts
 
         costs = [
             (tier, racks.count(rack))
-            for (tier, rack), nodes in self._by_tier_and_rack.items()
+            for (tier, rack), nodes in self._nodes_by_tier_and_rack.items()
             if any(map(is_free, nodes))
         ]
         if not costs:
@@ -138,9 +138,10 @@ class PlacementRing:
 
         def overreaches(nodes: Iterable[NodeId]) -> dict[NodeId, int]:
             return {
-                node_id: self.excess_distance((*kept, node_id))
+                node_id: self.distance_over_limit((*kept, node_id))
                 for node_id in filter(is_free, nodes)
-                if (self._tiers[node_id], racks.count(self._racks[node_id])) == lowest
+                if (self._fallback_tier_by_node[node_id], racks.count(self._rack_by_node[node_id]))
+                == lowest
             }
 
         # Widen the search only until no node outside of it could be a better choice.
@@ -161,15 +162,15 @@ class PlacementRing:
         return [node_id for node_id, overreach in found.items() if overreach == least]
 
 
-def _alternate_racks_and_hosts(nodes: Sequence[LocatedNode]) -> list[LocatedNode]:
+def _alternate_racks_and_hosts(nodes: Sequence[NodeLocation]) -> list[NodeLocation]:
     """Order the nodes so that those of one rack, or of one host, are as far apart as possible."""
-    racks: dict[str, dict[str | NodeId, list[LocatedNode]]] = {}
+    racks: dict[str, dict[str | NodeId, list[NodeLocation]]] = {}
     for node in nodes:
         racks.setdefault(node.rack, {}).setdefault(node.host or node.node_id, []).append(node)
     return _interleave([_interleave(list(racks[name].values())) for name in sorted(racks)])
 
 
-def _interleave(lists: Sequence[Sequence[LocatedNode]]) -> list[LocatedNode]:
+def _interleave(lists: Sequence[Sequence[NodeLocation]]) -> list[NodeLocation]:
     """Merge the lists so that each is spread evenly over the result."""
     spaced = [
         ((index + (number + 0.5) / len(lists)) / len(nodes), node)

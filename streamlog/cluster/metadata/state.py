@@ -77,7 +77,7 @@ class Node:
     host: str = ""
     """The name of the node's machine. A node without one counts as a host of its own."""
 
-    def address_at(self, listener: str) -> str:
+    def address_for_listener(self, listener: str) -> str:
         """Return the node's address for a listener, or its first address if it lacks that one."""
         return dict(self.listeners).get(listener, self.address)
 
@@ -173,7 +173,7 @@ class Partition:
         """Return whether the replica is one of `initial_members`, even if it is being moved away."""
         return replica in self.initial_members
 
-    def placed_offset(self, replica: Replica) -> Position:
+    def metadata_offset_of_placement(self, replica: Replica) -> Position:
         """Return the offset of the metadata record that assigned this replica to its node."""
         every = (*self.replicas, *self.leaving)
         return self.placed_offsets[every.index(replica)]
@@ -288,7 +288,7 @@ class MetadataState:
 
 
 @lru_cache(maxsize=256)
-def config_of(overrides: tuple[tuple[str, str], ...]) -> TopicConfig:
+def topic_config_from_overrides(overrides: tuple[tuple[str, str], ...]) -> TopicConfig:
     """Return the `TopicConfig` for a topic's stored overrides. Equal overrides share one object."""
     return TopicConfig.from_stored(dict(overrides))
 
@@ -304,7 +304,7 @@ def initial_state(bootstrap_record: BootstrapRecord) -> MetadataState:
     )
 
 
-def adjust_loads(
+def adjust_node_loads(
     before: Mapping[NodeId, NodeLoad], partitions: Iterable[Partition], sign: int = 1
 ) -> dict[NodeId, NodeLoad]:
     """Return each node's replica and leader counts, updated for added or removed partitions.

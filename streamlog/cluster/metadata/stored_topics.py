@@ -4,7 +4,12 @@ from __future__ import annotations
 
 from replication.types import GroupId, Position
 from replication.v1.membership_mapping import replica_from_proto
-from streamlog.cluster.metadata.state import CreatedPartitions, Partition, Topic, config_of
+from streamlog.cluster.metadata.state import (
+    CreatedPartitions,
+    Partition,
+    Topic,
+    topic_config_from_overrides,
+)
 from streamlog.cluster.v1 import metadata_pb2 as pb
 
 
@@ -18,7 +23,7 @@ def topic_from_proto(message: pb.TopicSnapshot) -> Topic:
             partition_from_proto(message.topic_id, number, each)
             for number, each in enumerate(message.partitions)
         ),
-        config_of(overrides),
+        topic_config_from_overrides(overrides),
         overrides,
         message.routing_epoch,
         message.request_id,

@@ -67,7 +67,7 @@ def find_topic(state: MetadataState, name: str, request_id: int = 0) -> Topic:
     """
     topic = state.topics_by_name.get(name)
     if topic is None:
-        _check_not_deleted_since(state, name, request_id)
+        _refuse_retry_for_deleted_topic(state, name, request_id)
         check_topic_name(name)
         raise StreamlogError(Reason.UNKNOWN_TOPIC, f"there is no topic {name!r}", {"topic": name})
     return topic
@@ -83,13 +83,13 @@ def create_topic(state: MetadataState, command: CreateTopic) -> CommandDecision[
     if present is not None:
         if command.request_id != 0 and present.request_id == command.request_id:
             return CommandDecision((), present)
-        _check_not_deleted_since(state, command.name, command.request_id)
+        _refuse_retry_for_deleted_topic(state, command.name, command.request_id)
         raise StreamlogError(
             Reason.TOPIC_EXISTS,
             f"topic {command.name!r} exists",
             {"topic": command.name, "topic_id": str(present.topic_id)},
         )
-    _check_not_deleted_since(state, command.name, command.request_id)
+    _refuse_retry_for_deleted_topic(state, command.name, command.request_id)
     check_partition_count(command.partition_count, 0)
     if not is_internal(command.name):  # They are created on first use, and all users need them.
         _check_room_for_topic(state, command.user)
@@ -182,7 +182,7 @@ def _check_room_for_topic(state: MetadataState, user: str) -> None:
     held = sum(topic.creator == user for topic in state.topics.values()) if user else used
     if not shares.available_to_user(TOPICS_MAX, used, held):
         why = f"the cluster has {used} topics, and its limit is {TOPICS_MAX}"
-        raise StreamlogError(Reason.INVALID_REQUEST, why + shares.explain_refusal(user, held))
+        raise StreamlogError(Reason.INVALID_REQUEST, why + shares.describe_user_share(user, held))
 
 
 def _check_room_for_partitions(state: MetadataState, user: str, wanted: int, present: int) -> None:
@@ -197,12 +197,12 @@ def _check_room_for_partitions(state: MetadataState, user: str, wanted: int, pre
         raise StreamlogError(
             Reason.INVALID_PARTITION_COUNT,
             f"cannot add {more} partitions: the cluster has {used} of at most"
-            f" {PARTITIONS_MAX}{shares.explain_refusal(user, held)}",
+            f" {PARTITIONS_MAX}{shares.describe_user_share(user, held)}",
             {"value": str(wanted), "minimum": str(present + 1), "maximum": str(present + room)},
         )
 
 
-def _check_not_deleted_since(state: MetadataState, name: str, request_id: int) -> None:
+def _refuse_retry_for_deleted_topic(state: MetadataState, name: str, request_id: int) -> None:
     """Raise METADATA_OUTCOME_UNKNOWN for a retry of an executed request whose topic was deleted.
 
     The request cannot be refused, because it took effect and others may have seen that. It must not

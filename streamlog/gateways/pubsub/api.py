@@ -70,7 +70,7 @@ def check_supported(resource: Proto, supported: Collection[str]) -> None:
         raise unsupported_error(f"field number {unknown[0].field_number} of {kind}")
 
 
-def page_of(names: Iterable[str], request: Proto) -> tuple[list[str], str]:
+def paginate_names(names: Iterable[str], request: Proto) -> tuple[list[str], str]:
     """Return the names on the requested page, and the token of the next page.
 
     A token is the last name of its page, so it is valid at every gateway and after any change.

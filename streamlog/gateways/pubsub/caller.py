@@ -32,16 +32,16 @@ class UserBudget:
     """
 
     def __init__(self, shares: SharedLimit, user: str, unit: str) -> None:
-        self._shares = shares
+        self._shared_limit = shares
         self._user = user
         self._unit = unit
 
     def borrow(self, amount: int) -> AbstractContextManager[None]:
         """Return a context manager that holds `amount` of the limit, or raise PubSubError."""
-        if not self._shares.may_take(self._user, amount):
-            why = f"The gateway allows {self._shares.limit:,} {self._unit} at a time. Try again."
+        if not self._shared_limit.may_take(self._user, amount):
+            why = f"The gateway allows {self._shared_limit.limit:,} {self._unit} at a time. Try again."
             raise PubSubError(StatusCode.RESOURCE_EXHAUSTED, why)
-        return self._shares.holding(self._user, amount)
+        return self._shared_limit.holding(self._user, amount)
 
 
 class PubSubCaller:

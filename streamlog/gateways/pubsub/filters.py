@@ -34,7 +34,7 @@ _ESCAPE: Final = re.compile(
 _SIMPLE_ESCAPES: Final = dict(zip("abfnrtv\\\"'?`", "\a\b\f\n\r\t\v\\\"'?`", strict=True))
 
 
-class _Alternative(NamedTuple):
+class _FilterBranch(NamedTuple):
     """One OR branch of a subscription filter, as conditions on a record's headers.
 
     It matches if at least one condition in each group of `choices` holds, and none of `excluded` holds.
@@ -54,7 +54,7 @@ def filter_to_bindings(topic: str, text: str) -> list[Binding]:
         raise ValueError(f"The filter has {size:,} bytes. At most {FILTER_BYTES_MAX} are allowed.")
     if not text.strip():
         return [Binding(topic)]
-    found = (_alternative_to_bindings(topic, each) for each in _Parser(text).parse())
+    found = (_branch_to_bindings(topic, each) for each in _FilterParser(text).parse())
     bindings = list(dict.fromkeys(chain.from_iterable(found)))
     if len(bindings) > ALTERNATIVES_MAX:
         raise ValueError(
@@ -64,7 +64,7 @@ def filter_to_bindings(topic: str, text: str) -> list[Binding]:
     return bindings
 
 
-def _alternative_to_bindings(topic: str, alternative: _Alternative) -> Iterator[Binding]:
+def _branch_to_bindings(topic: str, alternative: _FilterBranch) -> Iterator[Binding]:
     """Yield the queue bindings that together match one OR branch of a filter.
 
     A binding has only one `any_of` list. The largest group of conditions goes there, and each
@@ -76,12 +76,12 @@ def _alternative_to_bindings(topic: str, alternative: _Alternative) -> Iterator[
         yield Binding(topic, all_of=chosen, any_of=widest, none_of=alternative.excluded)
 
 
-def _combine_with_and(left: list[_Alternative], right: list[_Alternative]) -> list[_Alternative]:
+def _combine_with_and(left: list[_FilterBranch], right: list[_FilterBranch]) -> list[_FilterBranch]:
     pairs = product(left, right)
-    return [_Alternative(a.choices + b.choices, a.excluded + b.excluded) for a, b in pairs]
+    return [_FilterBranch(a.choices + b.choices, a.excluded + b.excluded) for a, b in pairs]
 
 
-def _combine_with_or(left: list[_Alternative], right: list[_Alternative]) -> list[_Alternative]:
+def _combine_with_or(left: list[_FilterBranch], right: list[_FilterBranch]) -> list[_FilterBranch]:
     """Return the OR branches of the filter `left OR right`.
 
     Branches that are only a list of conditions joined by OR are merged into one, which saves bindings.
@@ -93,26 +93,26 @@ def _combine_with_or(left: list[_Alternative], right: list[_Alternative]) -> lis
             merged += each.choices[0]
         else:
             others.append(each)
-    return [_Alternative((merged,)), *others] if merged else others
+    return [_FilterBranch((merged,)), *others] if merged else others
 
 
-class _Parser:
+class _FilterParser:
     """Parses a Pub/Sub subscription filter into its OR branches.
 
     Negations are pushed down to the single conditions, by De Morgan's laws.
     """
 
     def __init__(self, text: str) -> None:
-        self._length = len(text)
-        self._rest = text.lstrip()
+        self._filter_length = len(text)
+        self._remaining_text = text.lstrip()
 
-    def parse(self) -> list[_Alternative]:
+    def parse(self) -> list[_FilterBranch]:
         found = self._parse_filter(negated=False)
-        if self._rest:
+        if self._remaining_text:
             raise self._syntax_error("Expected AND or OR in capitals, or the end of the filter.")
         return found
 
-    def _parse_filter(self, *, negated: bool) -> list[_Alternative]:
+    def _parse_filter(self, *, negated: bool) -> list[_FilterBranch]:
         found = self._parse_term(negated=negated)
         operator, other = ("AND", "OR") if self._is_next("AND") else ("OR", "AND")
         join = _combine_with_and if (operator == "AND") != negated else _combine_with_or
@@ -122,17 +122,17 @@ class _Parser:
             raise self._syntax_error("Use parentheses to combine AND with OR.")
         return found
 
-    def _parse_term(self, *, negated: bool) -> list[_Alternative]:
+    def _parse_term(self, *, negated: bool) -> list[_FilterBranch]:
         while self._accept("NOT") or self._accept("-"):
             negated = not negated
         if self._accept("("):
             found = self._parse_filter(negated=negated)
             self._expect(")", "AND or OR in capitals, or a closing parenthesis")
             return found
-        test, must_hold = self._parse_test()
-        return [_Alternative(((test,),)) if must_hold != negated else _Alternative((), (test,))]
+        test, must_hold = self._parse_condition()
+        return [_FilterBranch(((test,),)) if must_hold != negated else _FilterBranch((), (test,))]
 
-    def _parse_test(self) -> tuple[HeaderCondition, bool]:
+    def _parse_condition(self) -> tuple[HeaderCondition, bool]:
         """Parse a condition on one attribute. Return it, with False if it is negated, as by `!=`."""
         if self._accept("hasPrefix"):
             form = 'the form hasPrefix(attributes.KEY, "PREFIX")'
@@ -153,15 +153,17 @@ class _Parser:
         return HeaderCondition(key, equals=self._parse_string()), is_equal
 
     def _parse_key(self) -> str:
-        if word := _WORD.match(self._rest):
+        if word := _WORD.match(self._remaining_text):
             self._skip(word[0])
             return word[0]
-        if not self._rest.startswith(('"', "'")) or self._rest.startswith(('""', "''")):
+        if not self._remaining_text.startswith(('"', "'")) or self._remaining_text.startswith(
+            ('""', "''")
+        ):
             raise self._syntax_error("Expected the key of an attribute.")
         return self._parse_string()
 
     def _parse_string(self) -> str:
-        if not (literal := _STRING.match(self._rest)):
+        if not (literal := _STRING.match(self._remaining_text)):
             raise self._syntax_error('Expected a string between quotes, such as "42".')
         value = _ESCAPE.sub(self._unescape, literal[0][1:-1])
         self._skip(literal[0])
@@ -180,7 +182,9 @@ class _Parser:
         )
 
     def _is_next(self, token: str) -> bool:
-        return bool(re.match(rf"{token}\b" if token.isalpha() else re.escape(token), self._rest))
+        return bool(
+            re.match(rf"{token}\b" if token.isalpha() else re.escape(token), self._remaining_text)
+        )
 
     def _accept(self, token: str) -> bool:
         if is_next := self._is_next(token):
@@ -192,10 +196,10 @@ class _Parser:
             raise self._syntax_error(f"Expected {expected}.")
 
     def _skip(self, token: str) -> None:
-        self._rest = self._rest.removeprefix(token).lstrip()
+        self._remaining_text = self._remaining_text.removeprefix(token).lstrip()
 
     def _syntax_error(self, advice: str) -> ValueError:
-        place = f"character {self._length - len(self._rest) + 1} ({self._rest[:20]!r})"
+        place = f"character {self._filter_length - len(self._remaining_text) + 1} ({self._remaining_text[:20]!r})"
         return ValueError(
-            f"The filter is invalid at {place if self._rest else 'its end'}. {advice}"
+            f"The filter is invalid at {place if self._remaining_text else 'its end'}. {advice}"
         )

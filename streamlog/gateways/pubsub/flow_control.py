@@ -29,8 +29,8 @@ class PullWindow:
         self._bytes_left = bytes_max if bytes_max > 0 else inf
         self._outstanding_sizes: dict[bytes, int] = {}
         self._room_freed = asyncio.Event()
-        self._pause_s = CHECK_S_MIN
-        self._check_at_s = 0.0
+        self._lease_check_interval_s = CHECK_S_MIN
+        self._next_lease_check_at_s = 0.0
 
     def add(self, receipt: bytes, size_bytes: int) -> None:
         """Count a message that is being delivered against the stream's flow control limits."""
@@ -52,16 +52,18 @@ class PullWindow:
         """
         loop = asyncio.get_running_loop()
         while len(self._outstanding_sizes) >= self._messages_max or self._bytes_left <= 0:
-            if loop.time() >= self._check_at_s:
+            if loop.time() >= self._next_lease_check_at_s:
                 found = {
                     *await find_ended_leases(list(self._outstanding_sizes))
                 } & self._outstanding_sizes.keys()
                 self.remove(found)
-                self._pause_s = CHECK_S_MIN if found else min(2 * self._pause_s, CHECK_S_MAX)
-                self._check_at_s = loop.time() + self._pause_s
+                self._lease_check_interval_s = (
+                    CHECK_S_MIN if found else min(2 * self._lease_check_interval_s, CHECK_S_MAX)
+                )
+                self._next_lease_check_at_s = loop.time() + self._lease_check_interval_s
                 continue
             self._room_freed.clear()
             with suppress(TimeoutError):
-                async with asyncio.timeout_at(self._check_at_s):
+                async with asyncio.timeout_at(self._next_lease_check_at_s):
                     await self._room_freed.wait()
         return self._messages_max - len(self._outstanding_sizes)

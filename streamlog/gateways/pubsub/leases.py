@@ -84,7 +84,7 @@ async def modify_deadline(caller: PubSubCaller, request: Proto) -> Proto:
     return await _settle_request(caller, request, request.ack_deadline_seconds)
 
 
-def check_settlement(ack_ids: Sequence[str], deadlines_s: Sequence[int]) -> None:
+def check_ack_ids_and_deadlines(ack_ids: Sequence[str], deadlines_s: Sequence[int]) -> None:
     """Raise PubSubError for a malformed ack id or deadline, before any of the request is applied."""
     require_in_range("The number of ack ids", len(ack_ids), 1, ACK_IDS_MAX)
     for seconds in deadlines_s:
@@ -126,7 +126,7 @@ async def _settle_request(caller: PubSubCaller, request: Proto, deadline_s: int 
     Expired ack ids are an error only for subscriptions with exactly-once delivery.
     """
     queue = caller.queue_name_of(request.subscription)
-    check_settlement(request.ack_ids, [deadline_s or 0])
+    check_ack_ids_and_deadlines(request.ack_ids, [deadline_s or 0])
     failed = await settle(caller, queue, request.ack_ids, deadline_s)
     if not (failed and (await caller.cached_subscription(queue)).enable_exactly_once_delivery):
         return Empty()

@@ -15,7 +15,7 @@ from grpc import StatusCode
 from grpc.aio import ServicerContext
 
 from streamlog.client import Client, ClientError
-from streamlog.client.errors import plain_message
+from streamlog.client.errors import message_without_grpc_prefix
 from streamlog.gateways.log import GatewayLog
 from streamlog.gateways.logins import GatewayLogin, LoginCache, TooManyLogins, is_refused_login
 from streamlog.model.shares import ANONYMOUS
@@ -71,8 +71,8 @@ class PubSubClients:
             await context.abort(StatusCode.UNAVAILABLE, str(error))
         except ClientError as error:
             if is_refused_login(error):
-                await self._refuse_login(context, plain_message(error))
-            why = f"The gateway cannot check the login with the cluster: {plain_message(error)}"
+                await self._refuse_login(context, message_without_grpc_prefix(error))
+            why = f"The gateway cannot check the login with the cluster: {message_without_grpc_prefix(error)}"
             await context.abort(StatusCode.UNAVAILABLE, why)
         if login.user == ANONYMOUS:  # Such a cluster would accept any token.
             await self._refuse_login(context, "the cluster does not have authentication turned on")

@@ -27,7 +27,7 @@ def message_id(partition: int, offset: int) -> str:
     return f"{offset + 1}{partition:05}"
 
 
-def checked_headers(message: Proto) -> list[tuple[str, bytes]]:
+def validated_record_headers(message: Proto) -> list[tuple[str, bytes]]:
     """Validate a published message, and return its attributes as record headers. Raises PubSubError.
 
     First, the trace attributes of Google's clients are copied to their W3C names, such as `traceparent`.

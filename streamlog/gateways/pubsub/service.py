@@ -14,7 +14,7 @@ from google.protobuf.message import DecodeError
 from grpc import StatusCode
 
 from streamlog.client import Client, ClientError, ConnectionLost, QueueUnknown, TopicUnknown
-from streamlog.client.errors import plain_message
+from streamlog.client.errors import message_without_grpc_prefix
 from streamlog.gateways.pubsub import leases, subscriptions, topics
 from streamlog.gateways.pubsub.api import (
     Proto,
@@ -35,7 +35,7 @@ _METHODS: Final[dict[str, tuple[Proto, _Method]]] = {
     "Publisher/CreateTopic": (pb.Topic, topics.create),
     "Publisher/GetTopic": (pb.GetTopicRequest, topics.get),
     "Publisher/UpdateTopic": (pb.UpdateTopicRequest, topics.update),
-    "Publisher/ListTopics": (pb.ListTopicsRequest, topics.list_),
+    "Publisher/ListTopics": (pb.ListTopicsRequest, topics.list_topics),
     "Publisher/ListTopicSubscriptions": (
         pb.ListTopicSubscriptionsRequest,
         topics.list_subscriptions,
@@ -45,7 +45,7 @@ _METHODS: Final[dict[str, tuple[Proto, _Method]]] = {
     "Subscriber/CreateSubscription": (pb.Subscription, subscriptions.create),
     "Subscriber/GetSubscription": (pb.GetSubscriptionRequest, subscriptions.get),
     "Subscriber/UpdateSubscription": (pb.UpdateSubscriptionRequest, subscriptions.update),
-    "Subscriber/ListSubscriptions": (pb.ListSubscriptionsRequest, subscriptions.list_),
+    "Subscriber/ListSubscriptions": (pb.ListSubscriptionsRequest, subscriptions.list_subscriptions),
     "Subscriber/DeleteSubscription": (pb.DeleteSubscriptionRequest, subscriptions.delete),
     "Subscriber/ModifyPushConfig": (pb.ModifyPushConfigRequest, subscriptions.modify_push_config),
     "Subscriber/Seek": (pb.SeekRequest, subscriptions.seek),
@@ -67,16 +67,16 @@ def grpc_handlers(clients: PubSubClients, project: str) -> list[grpc.GenericRpcH
 
     The topics and subscriptions of `project` have the same names in the cluster. Others get a prefix.
     """
-    return [_Service(clients, PubSubNames(project))]
+    return [_PubSubService(clients, PubSubNames(project))]
 
 
-class _Service(grpc.GenericRpcHandler):
+class _PubSubService(grpc.GenericRpcHandler):
     """Routes the gRPC calls of Pub/Sub's Publisher and Subscriber services to their functions."""
 
     def __init__(self, clients: PubSubClients, names: PubSubNames) -> None:
         self._clients = clients
         self._names = names
-        self._publish_shares = SharedLimit(PUBLISHING_BYTES_MAX)
+        self._publish_bytes_limit = SharedLimit(PUBLISHING_BYTES_MAX)
         self._callers: WeakKeyDictionary[Client, PubSubCaller] = WeakKeyDictionary()
 
     def service(
@@ -125,7 +125,7 @@ class _Service(grpc.GenericRpcHandler):
                 if client not in self._callers:
                     user = await self._clients.user_of(context)
                     self._callers.setdefault(
-                        client, PubSubCaller(client, self._names, user, self._publish_shares)
+                        client, PubSubCaller(client, self._names, user, self._publish_bytes_limit)
                     )
                 yield self._callers[client]
         except PubSubError as refusal:
@@ -133,12 +133,14 @@ class _Service(grpc.GenericRpcHandler):
         except ClientError as error:
             if isinstance(error, ConnectionLost):
                 events = self._clients.log
-                events.warn("cluster_unreachable", "cluster", error=plain_message(error))
+                events.warn(
+                    "cluster_unreachable", "cluster", error=message_without_grpc_prefix(error)
+                )
             await _abort(context, PubSubError(_status_code_of(error), self._error_message(error)))
 
     def _error_message(self, error: ClientError) -> str:
         """Return the message for a cluster's error, with Pub/Sub's names for topics and subscriptions."""
-        message = plain_message(error)
+        message = message_without_grpc_prefix(error)
         if isinstance(error, ConnectionLost):
             return f"The gateway cannot reach the cluster: {message}"
         if isinstance(error, TopicUnknown | QueueUnknown) and (

@@ -37,8 +37,10 @@ class StreamingPullCall:
         self._first_request = first
         self._context = context
         self._queue = caller.queue_name_of(first.subscription)
-        self._lease_s = _lease_s(first)
-        self._window = PullWindow(first.max_outstanding_messages, first.max_outstanding_bytes)
+        self._lease_s = _requested_ack_deadline_s(first)
+        self._flow_control_window = PullWindow(
+            first.max_outstanding_messages, first.max_outstanding_bytes
+        )
         self._write_lock = asyncio.Lock()
 
     async def run(self, requests: AsyncIterator[Proto]) -> None:
@@ -50,7 +52,7 @@ class StreamingPullCall:
             await self._caller.cached_subscription(self._queue)
             await self._context.send_initial_metadata(())
             await self._settle(self._first_request)
-            self._caller.windows[self._window] = self._queue
+            self._caller.windows[self._flow_control_window] = self._queue
             try:
                 async with asyncio.TaskGroup() as tasks:
                     delivering = tasks.create_task(self._deliver_messages())
@@ -61,20 +63,20 @@ class StreamingPullCall:
             except ExceptionGroup as errors:
                 raise errors.exceptions[0] from None
             finally:
-                del self._caller.windows[self._window]
+                del self._caller.windows[self._flow_control_window]
 
     async def _deliver_messages(self) -> None:
         caller = self._caller
         queue = self._queue
         while True:
-            count = await self._window.wait_for_room(
+            count = await self._flow_control_window.wait_for_room(
                 partial(caller.receipts.find_ended_leases, queue)
             )
             if found := await leases.lease_messages(
                 caller, queue, count, leases.PULL_WAIT_S, self._lease_s
             ):
                 for receipt, each in found.items():
-                    self._window.add(receipt, each.message.ByteSize())
+                    self._flow_control_window.add(receipt, each.message.ByteSize())
                 await self._write_response(
                     pb.StreamingPullResponse(received_messages=found.values())
                 )
@@ -84,7 +86,7 @@ class StreamingPullCall:
             if getattr(request, field):
                 raise invalid_argument(f"Only the first request of a stream may set {field}.")
         if request.stream_ack_deadline_seconds:
-            self._lease_s = _lease_s(request)
+            self._lease_s = _requested_ack_deadline_s(request)
         await self._settle(request)
         if (
             self._first_request.protocol_version
@@ -100,7 +102,7 @@ class StreamingPullCall:
             )
         if not (acked or modified):
             return
-        leases.check_settlement([*acked, *modified], request.modify_deadline_seconds)
+        leases.check_ack_ids_and_deadlines([*acked, *modified], request.modify_deadline_seconds)
         by_deadline: dict[int | None, list[str]] = {None: list(acked)} if acked else {}
         for ack_id, seconds in zip(modified, request.modify_deadline_seconds, strict=True):
             by_deadline.setdefault(seconds, []).append(ack_id)
@@ -124,6 +126,6 @@ class StreamingPullCall:
             await self._context.write(response)
 
 
-def _lease_s(request: Proto) -> int:
+def _requested_ack_deadline_s(request: Proto) -> int:
     seconds = request.stream_ack_deadline_seconds
     return require_in_range("stream_ack_deadline_seconds", seconds, DEADLINE_S_MIN, DEADLINE_S_MAX)

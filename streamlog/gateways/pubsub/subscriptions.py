@@ -19,7 +19,7 @@ from streamlog.gateways.pubsub.api import (
     PubSubError,
     check_supported,
     invalid_argument,
-    page_of,
+    paginate_names,
     pb,
     require_in_range,
     unsupported_error,
@@ -113,9 +113,9 @@ async def modify_push_config(caller: PubSubCaller, request: Proto) -> Proto:
     return Empty()
 
 
-async def list_(caller: PubSubCaller, request: Proto) -> Proto:
+async def list_subscriptions(caller: PubSubCaller, request: Proto) -> Proto:
     stored = [each.name for each in await caller.admin.list_queues()]
-    paths, token = page_of(
+    paths, token = paginate_names(
         caller.names.resource_names_in(request.project, "subscriptions", stored), request
     )
     response = pb.ListSubscriptionsResponse(next_page_token=token)

@@ -10,13 +10,13 @@ from google.protobuf.empty_pb2 import Empty
 from grpc import StatusCode
 
 from streamlog.client import PermissionDenied, QueueUnknown, TopicUnknown
-from streamlog.client.operate.propagation import wait_for_topic
+from streamlog.client.operate.propagation import wait_for_topic_on_all_nodes
 from streamlog.gateways.pubsub.api import (
     Proto,
     PubSubError,
     check_supported,
     invalid_argument,
-    page_of,
+    paginate_names,
     pb,
     require_in_range,
     unsupported_error,
@@ -28,7 +28,7 @@ from streamlog.gateways.pubsub.definitions import (
     retention_ms,
     subscription_of,
 )
-from streamlog.gateways.pubsub.messages import checked_headers, message_id
+from streamlog.gateways.pubsub.messages import message_id, validated_record_headers
 from streamlog.model.settings.quantity import KIB
 from streamlog.model.settings.queue import TOPIC_DELETED_LABEL
 from streamlog.model.settings.topic import DAY_MS, TopicConfig
@@ -56,7 +56,7 @@ async def create(caller: PubSubCaller, topic: Proto) -> Proto:
     check_supported(topic, ("name", "labels", "state", "satisfies_pzs", RETENTION_FIELD))
     kept_ms = max(retention_ms(topic), RETENTION_MS_MIN)
     await caller.admin.create_topic(name, config={**_NEW_TOPIC_CONFIG, "retention.ms": kept_ms})
-    await wait_for_topic(caller.admin, name, {})
+    await wait_for_topic_on_all_nodes(caller.admin, name, {})
     return _topic_message(topic.name, kept_ms)
 
 
@@ -81,9 +81,9 @@ async def update(caller: PubSubCaller, request: Proto) -> Proto:
     )
 
 
-async def list_(caller: PubSubCaller, request: Proto) -> Proto:
+async def list_topics(caller: PubSubCaller, request: Proto) -> Proto:
     stored = [each.name for each in await caller.admin.list_topics()]
-    paths, token = page_of(
+    paths, token = paginate_names(
         caller.names.resource_names_in(request.project, "topics", stored), request
     )
     response = pb.ListTopicsResponse(next_page_token=token)
@@ -100,7 +100,7 @@ async def list_subscriptions(caller: PubSubCaller, request: Proto) -> Proto:
         caller.names.to_resource_name("subscriptions", each)
         for each in await _queues_bound_to(caller, name)
     )
-    paths, token = page_of(found, request)
+    paths, token = paginate_names(found, request)
     response = pb.ListTopicSubscriptionsResponse(next_page_token=token)
     for path in paths:
         with suppress(QueueUnknown):
@@ -127,7 +127,7 @@ async def delete(caller: PubSubCaller, request: Proto) -> Proto:
                 await caller.admin.alter_queue(
                     queue, settings={"paused": "true"}, labels={TOPIC_DELETED_LABEL: "true"}
                 )
-    await wait_for_topic(caller.admin, name, None)
+    await wait_for_topic_on_all_nodes(caller.admin, name, None)
     return Empty()
 
 
@@ -138,7 +138,7 @@ async def publish(caller: PubSubCaller, request: Proto) -> Proto:
     size_bytes = require_in_range(
         "The request's size in bytes", request.ByteSize(), 0, PUBLISH_BYTES_MAX
     )
-    checked = [(each, checked_headers(each)) for each in request.messages]
+    checked = [(each, validated_record_headers(each)) for each in request.messages]
     with caller.publish_budget.borrow(size_bytes):
         await caller.producer.writer(name)
         largest = max(each.ByteSize() for each in request.messages)
@@ -200,7 +200,7 @@ async def set_retention(caller: PubSubCaller, name: str, kept_ms: int, *, only_r
     config = {"retention.ms": kept_ms}
     stored = await caller.admin.alter_topic(name, config=config, only_raise=only_raise)
     kept_ms = TopicConfig.from_stored(stored).retention_ms
-    await wait_for_topic(caller.admin, name, {"retention.ms": str(kept_ms)})
+    await wait_for_topic_on_all_nodes(caller.admin, name, {"retention.ms": str(kept_ms)})
 
 
 async def read_topic_config(caller: PubSubCaller, name: str) -> TopicConfig:

@@ -17,7 +17,7 @@ from streamlog.gateways.log import GatewayLog
 from streamlog.gateways.registry.errors import ConfluentErrorCode, RestError, as_rest_error
 from streamlog.gateways.registry.logins import RegistryLogins
 from streamlog.gateways.registry.routes import RegistryCall, match_route
-from streamlog.model.hosts import is_known_host
+from streamlog.model.hosts import is_allowed_host_header
 from streamlog.model.shares import SharedLimit
 
 MEDIA_TYPE: Final = "application/vnd.schemaregistry.v1+json"
@@ -43,7 +43,7 @@ class RegistryApplication:
         self._anonymous_access = anonymous
         self._tasks = Tasks(lambda error: report({"message": "a task failed", "exception": error}))
         self._log = GatewayLog()
-        self._memory_shares = SharedLimit(BUFFERED_BYTES_MAX)
+        self._body_memory_limit = SharedLimit(BUFFERED_BYTES_MAX)
         self._tasks.start(self._log.flush_forever())
 
     async def aclose(self) -> None:
@@ -65,7 +65,7 @@ class RegistryApplication:
                 refusal.code is ConfluentErrorCode.UNAUTHORIZED
                 and "authorization" in request.headers
             ):
-                self._log_refusal(request)
+                self._log_refused_login(request)
             response = _error_response(request, refusal)
         except ClientDisconnect:
             return
@@ -89,36 +89,38 @@ class RegistryApplication:
             request.headers.get("authorization", ""), address
         ) as login:
             if not login.user:
-                self._check_anonymous(request)
+                self._check_anonymous_access(request)
             with ExitStack() as exit_stack:
                 body = await self._read_body(request, login.user or address, exit_stack)
                 return await handler(RegistryCall(login.client, path, request.query_params, body))
 
-    def _check_anonymous(self, request: Request) -> None:
+    def _check_anonymous_access(self, request: Request) -> None:
         if self._anonymous_access == "nobody":
             why = "This registry serves only users of the cluster. Log in with Basic or Bearer."
             raise RestError(ConfluentErrorCode.UNAUTHORIZED, why)
         # A web page can point its own host name at loopback, and then read the responses.
-        if self._anonymous_access == "local" and not is_known_host(request.headers.get("host", "")):
+        if self._anonymous_access == "local" and not is_allowed_host_header(
+            request.headers.get("host", "")
+        ):
             why = "Without a login, address this registry as localhost or by its IP address."
             raise RestError(ConfluentErrorCode.FORBIDDEN, why)
 
     async def _read_body(self, request: Request, account: str, exit_stack: ExitStack) -> bytes:
         """Read a request's body, and charge it to the caller's memory limit until `exit_stack` closes."""
         body = bytearray()
-        exit_stack.callback(lambda: self._memory_shares.release(account, len(body)))
+        exit_stack.callback(lambda: self._body_memory_limit.release(account, len(body)))
         async for chunk in request.stream():
             if len(body) + len(chunk) > BODY_BYTES_MAX:
                 why = f"A request may have at most {BODY_BYTES_MAX:,} bytes. Shorten the schema."
                 raise RestError(ConfluentErrorCode.BODY_TOO_LARGE, why)
-            if not self._memory_shares.may_take(account, len(chunk)):
+            if not self._body_memory_limit.may_take(account, len(chunk)):
                 why = "The gateway holds too many requests. Try again."
                 raise RestError(ConfluentErrorCode.TOO_MANY_REQUESTS, why)
-            self._memory_shares.take(account, len(chunk))
+            self._body_memory_limit.take(account, len(chunk))
             body += chunk
         return bytes(body)
 
-    def _log_refusal(self, request: Request) -> None:
+    def _log_refused_login(self, request: Request) -> None:
         """Log a refused login with the caller's address, which the cluster's audit log does not have."""
         address = _client_address(request)
         forwarded_for = request.headers.get("x-forwarded-for", "")

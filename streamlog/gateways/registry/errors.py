@@ -6,7 +6,7 @@ from enum import IntEnum
 from typing import Final
 
 from streamlog.client import ClientError, ConnectionLost
-from streamlog.client.errors import plain_message
+from streamlog.client.errors import message_without_grpc_prefix
 from streamlog.gateways.logins import is_refused_login
 from streamlog.model.errors import Reason
 
@@ -111,7 +111,7 @@ def as_rest_error(error: ClientError) -> RestError:
 
     If it is unknown whether the request took effect, the HTTP status is always 500 or above.
     """
-    message = plain_message(error)
+    message = message_without_grpc_prefix(error)
     if isinstance(error, ConnectionLost) and not error.indefinite:
         message = f"the gateway cannot reach the cluster: {message}"
     message = message[:1].upper() + message[1:]

@@ -110,7 +110,7 @@ class RegistryImport:
         self._source = source
         self._admin = admin
         self._report = RegistryImportReport()
-        self._visited: set[tuple[str, int]] = set()
+        self._visited_versions: set[tuple[str, int]] = set()
         self._live_versions: dict[str, list[int]] = {}
 
     async def run(self, *, force: bool) -> RegistryImportReport:
@@ -139,8 +139,8 @@ class RegistryImport:
             item = pending.pop()
             if isinstance(item, RegisteredSchema):
                 await self._import_version(item)
-            elif item not in self._visited:
-                self._visited.add(item)
+            elif item not in self._visited_versions:
+                self._visited_versions.add(item)
                 if (found := await self._read_version(*item)) is not None:
                     references = found.schema.references
                     pending += [found, *((r.subject, r.version) for r in references if r.version)]

@@ -56,7 +56,7 @@ class RegistryCall:
         raise RestError(ConfluentErrorCode.SCHEMA_NOT_FOUND, f"No schema has the id {text[:50]!r}.")
 
     @property
-    def wants_serialized(self) -> bool:
+    def wants_protobuf_descriptor(self) -> bool:
         """Whether the URL has `format=serialized`, which asks for a Protobuf schema as a descriptor.
 
         Raises RestError for an unsupported format.
@@ -97,12 +97,14 @@ def _constant_handler(value: object) -> Handler:
 
 
 async def _get_schema(call: RegistryCall) -> object:
-    schema = await call.admin.get_schema(call.schema_id, serialized=call.wants_serialized)
+    schema = await call.admin.get_schema(call.schema_id, serialized=call.wants_protobuf_descriptor)
     return messages.schema_json(schema)
 
 
 async def _get_schema_text(call: RegistryCall) -> object:
-    return (await call.admin.get_schema(call.schema_id, serialized=call.wants_serialized)).text
+    return (
+        await call.admin.get_schema(call.schema_id, serialized=call.wants_protobuf_descriptor)
+    ).text
 
 
 async def _list_schema_uses(call: RegistryCall) -> list[SubjectVersion]:
@@ -143,7 +145,7 @@ async def _read_version(call: RegistryCall) -> RegisteredSchema:
         call.subject,
         call.version,
         include_deleted=call.has_flag("deleted"),
-        serialized=call.wants_serialized,
+        serialized=call.wants_protobuf_descriptor,
     )
 
 
@@ -178,7 +180,7 @@ async def _find_schema(call: RegistryCall) -> object:
         messages.parse_schema(messages.decode_body(call.body)),
         normalize=call.has_flag("normalize"),
         include_deleted=call.has_flag("deleted"),
-        serialized=call.wants_serialized,
+        serialized=call.wants_protobuf_descriptor,
     )
     return messages.version_json(found)
 

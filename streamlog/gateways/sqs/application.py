@@ -32,7 +32,7 @@ from streamlog.gateways.sqs import (
 )
 from streamlog.gateways.sqs.call import Action, AwsCall
 from streamlog.gateways.sqs.errors import AwsError, as_aws_error
-from streamlog.gateways.sqs.fan_out import SAVE_TIMEOUT_S, FanOut
+from streamlog.gateways.sqs.fan_out import SAVE_TIMEOUT_S, SnsFanOut
 from streamlog.gateways.sqs.keys import GatewayKeys
 from streamlog.gateways.sqs.moves import LocalMoveTasks
 from streamlog.gateways.sqs.parameters import AwsParameters
@@ -117,18 +117,18 @@ class SqsApplication:
         self._keys = keys
         self._tasks = Tasks(lambda error: report({"message": "a task failed", "exception": error}))
         self._log = GatewayLog()
-        self._moves = LocalMoveTasks()
-        self._fan_out = FanOut(keys, self._tasks, self._log)
+        self._move_tasks = LocalMoveTasks()
+        self._fan_out = SnsFanOut(keys, self._tasks, self._log)
         for task in (
             keys.reload_forever(),
             self._log.flush_forever(),
             self._fan_out.sweep_forever(),
         ):
             self._tasks.start(task)
-        self._memory_shares = SharedLimit(BUFFERED_BYTES_MAX)
+        self._body_memory_limit = SharedLimit(BUFFERED_BYTES_MAX)
         # A request in progress, such as a long poll, keeps its connection. Even with the reserve,
         # some connections must be left over, so that a new caller can be identified.
-        self._request_shares = SharedLimit(
+        self._concurrent_request_limit = SharedLimit(
             connections_max * 3 // 4 if keys.verifies_signatures else connections_max
         )
         self.stopping = asyncio.Event()
@@ -150,7 +150,7 @@ class SqsApplication:
                 response = exchange.response(await self._handle_request(exchange))
         except (AwsError, ClientError) as error:
             if (aws_error := as_aws_error(error)).name in _LOGIN_ERROR_NAMES:
-                self._log_refusal(exchange, aws_error)
+                self._log_refused_login(exchange, aws_error)
             response = exchange.response(aws_error)
         except ClientDisconnect:
             return
@@ -159,7 +159,7 @@ class SqsApplication:
             await exchange.response(defect)(scope, receive, send)
             raise
         finally:
-            self._memory_shares.release(exchange.account, exchange.charged_bytes)
+            self._body_memory_limit.release(exchange.account, exchange.charged_bytes)
         await response(scope, receive, send)
 
     async def _handle_request(self, exchange: _HttpExchange) -> ActionResult:
@@ -167,10 +167,10 @@ class SqsApplication:
         store = self._keys.store_for(signature.key_id)
         user = await store.identify_user() if self._keys.verifies_signatures else ANONYMOUS
         self._charge_body_memory(exchange, user)
-        if not self._request_shares.may_take(user):
-            why = f"The gateway has too many requests in progress{self._request_shares.explain_refusal(user)}."
+        if not self._concurrent_request_limit.may_take(user):
+            why = f"The gateway has too many requests in progress{self._concurrent_request_limit.describe_user_share(user)}."
             raise AwsError("RequestThrottled", why)
-        with self._request_shares.holding(user):
+        with self._concurrent_request_limit.holding(user):
             return await self._run_action(exchange, signature, store)
 
     async def _run_action(
@@ -206,12 +206,12 @@ class SqsApplication:
             path=request.scope["path"],
             tasks=self._tasks,
             fan_out=self._fan_out,
-            move_tasks=self._moves,
+            move_tasks=self._move_tasks,
             interruption_waiters=(request.receive, self.stopping.wait),
         )
         return await ACTIONS[service][action](call)
 
-    def _log_refusal(self, exchange: _HttpExchange, error: AwsError) -> None:
+    def _log_refused_login(self, exchange: _HttpExchange, error: AwsError) -> None:
         """Log a refused login with the caller's address.
 
         The cluster's audit log either lacks the attempt, or has only the gateway's address.
@@ -273,18 +273,18 @@ class SqsApplication:
 
         This replaces the earlier charge for the request. Raises AwsError if the share is exceeded.
         """
-        self._memory_shares.release(exchange.account, exchange.charged_bytes)
+        self._body_memory_limit.release(exchange.account, exchange.charged_bytes)
         exchange.account = account
         exchange.charged_bytes = 0
         size_bytes = len(exchange.body) - (
             SMALL_BODY_BYTES if self._keys.verifies_signatures else 0
         )
         if size_bytes > 0:
-            if not self._memory_shares.may_take(account, size_bytes):
+            if not self._body_memory_limit.may_take(account, size_bytes):
                 raise AwsError(
                     "ServiceUnavailable", "The gateway holds too many requests; try again."
                 )
-            self._memory_shares.take(account, size_bytes)
+            self._body_memory_limit.take(account, size_bytes)
             exchange.charged_bytes = size_bytes
 
 

@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from streamlog.gateways.sqs.errors import AwsError
-from streamlog.gateways.sqs.parameters import parse_json, whole_number
+from streamlog.gateways.sqs.parameters import parse_bounded_int, parse_json
 from streamlog.gateways.sqs.resources import SQS, name_in_arn
 
 AttributeRule = Callable[[str], str]
@@ -22,16 +22,16 @@ DEFAULT_MAX_RECEIVE_COUNT: Final = 10
 """The default of maxReceiveCount."""
 
 
-def _number_rule(least: int, most: int) -> AttributeRule:
+def _number_validator(least: int, most: int) -> AttributeRule:
     def rule(value: str) -> str:
-        if (number := whole_number(value, least, most)) is None:
+        if (number := parse_bounded_int(value, least, most)) is None:
             raise ValueError(f"It must be from {least} to {most}")
         return str(number)
 
     return rule
 
 
-def _choice_rule(*choices: str) -> AttributeRule:
+def _choice_validator(*choices: str) -> AttributeRule:
     def rule(value: str) -> str:
         for choice in choices:
             if choice.lower() == value.lower():
@@ -60,7 +60,7 @@ def _validate_dead_letter_target(value: str) -> str:
 
 
 def _validate_redrive_policy(value: str) -> str:
-    if _validate_dead_letter_target(value) and not whole_number(
+    if _validate_dead_letter_target(value) and not parse_bounded_int(
         parse_json(value).get("maxReceiveCount", DEFAULT_MAX_RECEIVE_COUNT), 1, 1_000
     ):
         raise ValueError("Its maxReceiveCount must be from 1 to 1000")
@@ -82,35 +82,35 @@ def _validate_redrive_allow_policy(value: str) -> str:
     )
 
 
-_BOOLEAN: Final = _choice_rule("true", "false")
+_BOOLEAN: Final = _choice_validator("true", "false")
 QUEUE_RULES: Final[Mapping[str, AttributeRule]] = {
-    "DelaySeconds": _number_rule(0, DELAY_S_MAX),
-    "MaximumMessageSize": _number_rule(1_024, MESSAGE_BYTES_MAX),
-    "MessageRetentionPeriod": _number_rule(60, 14 * 86_400),
-    "ReceiveMessageWaitTimeSeconds": _number_rule(0, WAIT_S_MAX),
-    "VisibilityTimeout": _number_rule(0, VISIBILITY_S_MAX),
+    "DelaySeconds": _number_validator(0, DELAY_S_MAX),
+    "MaximumMessageSize": _number_validator(1_024, MESSAGE_BYTES_MAX),
+    "MessageRetentionPeriod": _number_validator(60, 14 * 86_400),
+    "ReceiveMessageWaitTimeSeconds": _number_validator(0, WAIT_S_MAX),
+    "VisibilityTimeout": _number_validator(0, VISIBILITY_S_MAX),
     "RedrivePolicy": _validate_redrive_policy,
     "RedriveAllowPolicy": _validate_redrive_allow_policy,
     "Policy": _compact_json_object,
     "KmsMasterKeyId": str,
-    "KmsDataKeyReusePeriodSeconds": _number_rule(60, 86_400),
+    "KmsDataKeyReusePeriodSeconds": _number_validator(60, 86_400),
     "SqsManagedSseEnabled": _BOOLEAN,
     "FifoQueue": _BOOLEAN,
 }
 FIFO_QUEUE_RULES: Final[Mapping[str, AttributeRule]] = {
     **QUEUE_RULES,
     "ContentBasedDeduplication": _BOOLEAN,
-    "DeduplicationScope": _choice_rule("queue", "messageGroup"),
-    "FifoThroughputLimit": _choice_rule("perQueue", "perMessageGroupId"),
+    "DeduplicationScope": _choice_validator("queue", "messageGroup"),
+    "FifoThroughputLimit": _choice_validator("perQueue", "perMessageGroupId"),
 }
 TOPIC_RULES: Final[Mapping[str, AttributeRule]] = {
     "DisplayName": str,
-    "MaximumMessageSize": _number_rule(1_024, MESSAGE_BYTES_MAX),
+    "MaximumMessageSize": _number_validator(1_024, MESSAGE_BYTES_MAX),
     "Policy": _compact_json_object,
     "DeliveryPolicy": _validate_json_object,
     "KmsMasterKeyId": str,
-    "SignatureVersion": _choice_rule("1", "2"),
-    "TracingConfig": _choice_rule("PassThrough", "Active"),
+    "SignatureVersion": _choice_validator("1", "2"),
+    "TracingConfig": _choice_validator("PassThrough", "Active"),
     "FifoTopic": _BOOLEAN,
     **{
         protocol + feedback: str
@@ -125,12 +125,12 @@ TOPIC_RULES: Final[Mapping[str, AttributeRule]] = {
 FIFO_TOPIC_RULES: Final[Mapping[str, AttributeRule]] = {
     **TOPIC_RULES,
     "ContentBasedDeduplication": _BOOLEAN,
-    "FifoThroughputScope": _choice_rule("Topic", "MessageGroup"),
+    "FifoThroughputScope": _choice_validator("Topic", "MessageGroup"),
 }
 SUBSCRIPTION_RULES: Final[Mapping[str, AttributeRule]] = {
     "RawMessageDelivery": _BOOLEAN,
     "FilterPolicy": _validate_json_object,
-    "FilterPolicyScope": _choice_rule("MessageAttributes", "MessageBody"),
+    "FilterPolicyScope": _choice_validator("MessageAttributes", "MessageBody"),
     "RedrivePolicy": _validate_dead_letter_target,
     "DeliveryPolicy": _validate_json_object,
     "SubscriptionRoleArn": str,

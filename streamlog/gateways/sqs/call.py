@@ -20,7 +20,7 @@ from streamlog.gateways.sqs.errors import (
     missing_parameter,
     no_queue_error,
 )
-from streamlog.gateways.sqs.fan_out import FanOut
+from streamlog.gateways.sqs.fan_out import SnsFanOut
 from streamlog.gateways.sqs.moves import LocalMoveTasks
 from streamlog.gateways.sqs.parameters import AwsParameters
 from streamlog.gateways.sqs.protocols import ActionResult
@@ -55,7 +55,7 @@ class AwsCall:
     path: str
     tasks: Tasks
     """The gateway's background tasks, which outlive the call."""
-    fan_out: FanOut
+    fan_out: SnsFanOut
     move_tasks: LocalMoveTasks
     interruption_waiters: Sequence[Callable[[], Awaitable[object]]]
     """Functions that return when the caller disconnects, or when the gateway stops."""
@@ -166,7 +166,7 @@ class AwsCall:
 Action = Callable[[AwsCall], Awaitable[ActionResult]]
 
 
-def single_outcome(outcomes: Sequence[T | Failure]) -> T:
+def only_result_or_raise(outcomes: Sequence[T | Failure]) -> T:
     """Return the outcome of a batch with one entry, or raise it if it is a failure."""
     if isinstance(outcome := outcomes[0], Failure):
         raise outcome

@@ -70,7 +70,9 @@ def earlier_epochs(resource: AwsResource, now_ms: int) -> list[DeduplicationEpoc
     return recent[-EARLIER_EPOCHS_MAX:]
 
 
-def changes_scope(resource: AwsResource, attributes: dict[str, str], now_ms: int) -> bool:
+def changes_deduplication_scope(
+    resource: AwsResource, attributes: dict[str, str], now_ms: int
+) -> bool:
     """Return whether setting these attributes changes a FIFO queue's or topic's deduplication scope.
 
     Raises AwsError if the scope has changed too often in the last few minutes.
@@ -85,7 +87,7 @@ def changes_scope(resource: AwsResource, attributes: dict[str, str], now_ms: int
     return True
 
 
-def end_epoch_labels(resource: AwsResource, end_offset: int, now_ms: int) -> LabelChanges:
+def labels_for_next_epoch(resource: AwsResource, end_offset: int, now_ms: int) -> LabelChanges:
     """Return the label changes that start a new deduplication epoch, after a change of the scope.
 
     New messages are still checked for duplicates among those below `end_offset`.
@@ -98,6 +100,6 @@ def end_epoch_labels(resource: AwsResource, end_offset: int, now_ms: int) -> Lab
     return {_CURRENT_EPOCH_LABEL: token_hex(4), _EARLIER_EPOCHS_LABEL: " ".join(texts)}
 
 
-def forget_ids_labels() -> LabelChanges:
+def labels_to_reset_deduplication() -> LabelChanges:
     """Return the label changes that reset deduplication, so that earlier messages can be sent again."""
     return {_CURRENT_EPOCH_LABEL: token_hex(4), _EARLIER_EPOCHS_LABEL: None}

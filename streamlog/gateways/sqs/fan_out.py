@@ -58,7 +58,7 @@ class _TopicState:
     listed_at_s: float = field(default_factory=time.monotonic)
 
 
-class FanOut:
+class SnsFanOut:
     """Copies the messages of SNS topics to their subscribed SQS queues, in the background.
 
     It also saves the offset up to which each subscription has been delivered.
@@ -69,7 +69,7 @@ class FanOut:
         self._tasks = tasks
         self._log = log
         self._topics: dict[str, _TopicState] = {}
-        self._sweeping_stores: set[ResourceStore] = set()
+        self._stores_with_running_sweep: set[ResourceStore] = set()
 
     async def deliver_published(
         self, topic: AwsResource, to: Iterable[SnsSubscription], end_offset: int
@@ -84,17 +84,19 @@ class FanOut:
         try:
             async with asyncio.timeout(PUBLISH_WAIT_S):
                 for each in deliverers:
-                    if not (each.is_late or each.problem):
+                    if not (each.is_lagging or each.problem):
                         await each.wait_until_delivered(end_offset)
         except TimeoutError:
             for each in deliverers:
-                each.is_late |= each.is_running and each.position < end_offset
+                each.is_lagging |= each.is_running and each.position < end_offset
 
     def mark_changed(self, topic: AwsResource) -> None:
         """Make the next periodic scan examine this topic, because a subscription may have a new owner."""
         self._topic_state(topic).idle_fingerprint = None
 
-    async def relies_on_publishers(self, topic: AwsResource, subscription: SnsSubscription) -> bool:
+    async def uses_publisher_permissions(
+        self, topic: AwsResource, subscription: SnsSubscription
+    ) -> bool:
         """Return whether a subscription has no owner, and is served with each publisher's permissions.
 
         Earlier releases created such subscriptions. A user could forge one by writing the topic's
@@ -117,12 +119,12 @@ class FanOut:
             return ""
         deliverer = self._deliverer_for(topic, subscription)
         try:
-            if await self.relies_on_publishers(topic, subscription):
+            if await self.uses_publisher_permissions(topic, subscription):
                 return _NO_OWNER_PROBLEM
             store = await deliverer.owner_store()
             await store.check_may_read(topic)
             await store.check_may_send(subscription.destinations)
-            held = deliverer.save_denial or deliverer.problem
+            held = deliverer.save_denied_reason or deliverer.problem
             return held or await destination_problem(store, topic, subscription)
         except (DeliveryBlocked, ClientError) as error:
             return str(error)
@@ -134,9 +136,9 @@ class FanOut:
         """
         while True:
             for store in {each.user: each for each in await self._keys.accepted_stores()}.values():
-                if store not in self._sweeping_stores:
-                    self._sweeping_stores.add(store)
-                    self._tasks.start(self._sweep(store))
+                if store not in self._stores_with_running_sweep:
+                    self._stores_with_running_sweep.add(store)
+                    self._tasks.start(self._sweep_topics_of_login(store))
                     await asyncio.sleep(USER_GAP_S)
             await asyncio.sleep(SWEEP_INTERVAL_S)
             since_s = time.monotonic() - TOPIC_IDLE_S
@@ -148,7 +150,7 @@ class FanOut:
         """Save every subscription's delivery offset, so that the next gateway delivers nothing twice."""
         await asyncio.gather(*(self._save_positions(each) for each in self._topics.values()))
 
-    async def _sweep(self, store: ResourceStore) -> None:
+    async def _sweep_topics_of_login(self, store: ResourceStore) -> None:
         try:
             for name, end_offset in (await store.reader.end_offsets(SNS)).items():
                 with suppress(ClientError):
@@ -158,7 +160,7 @@ class FanOut:
         except ClientError:
             pass  # The next sweep tries again.
         finally:
-            self._sweeping_stores.discard(store)
+            self._stores_with_running_sweep.discard(store)
 
     async def _sweep_topic(self, store: ResourceStore, name: str, end_offset: int) -> None:
         state = end_offset, self._keys.version
@@ -202,9 +204,11 @@ class FanOut:
         for each in [*topic.deliverers.values()]:
             with suppress(DeliveryBlocked):
                 by_store.setdefault(await each.owner_store(), []).append(each)
-        return all(await asyncio.gather(*map(self._save_positions_as, by_store, by_store.values())))
+        return all(
+            await asyncio.gather(*map(self._save_positions_with_login, by_store, by_store.values()))
+        )
 
-    async def _save_positions_as(
+    async def _save_positions_with_login(
         self, store: ResourceStore, deliverers: list[SubscriptionDeliverer]
     ) -> bool:
         labels = {k: v for each in deliverers for k, v in (await each.unsaved_labels()).items()}
@@ -220,7 +224,7 @@ class FanOut:
             self._log.warn("positions_not_saved", topic.name, topic=topic.name, reason=str(error))
             return False
         for each in deliverers:
-            each.save_denial = denial
+            each.save_denied_reason = denial
         return not denial
 
     def _topic_state(self, topic: AwsResource) -> _TopicState:

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from streamlog.client import AuthenticationFailed, Client, ClientError
-from streamlog.client.connections.credential_files import REREAD_INTERVAL_MS, read_secret
+from streamlog.client.connections.credential_files import REREAD_INTERVAL_MS, read_secrets_file
 from streamlog.gateways.sqs.errors import AwsError
 from streamlog.gateways.sqs.resources import SQS
 from streamlog.gateways.sqs.store import ResourceStore
@@ -25,7 +25,7 @@ _KEY: Final = re.compile(f"{API_KEY_PREFIX}([0-9a-f]{{16}})_[0-9a-f]+")
 def read_keys(path: Path) -> dict[str, str]:
     """Return the file's API keys by id. Raises ValueError, whose text never quotes the file."""
     keys = {}
-    for number, line in enumerate(read_secret("the keys file", path).splitlines(), 1):
+    for number, line in enumerate(read_secrets_file("the keys file", path).splitlines(), 1):
         if found := _KEY.fullmatch(text := line.partition("#")[0].strip()):
             keys[found[1]] = text
         elif text:
@@ -80,10 +80,10 @@ class GatewayKeys:
             self.store_for(each) for each in (self._secrets if self.verifies_signatures else [""])
         ]
         for store in stores:
-            if store.user is None and time.monotonic() >= store.refused_until_s:
+            if store.user is None and time.monotonic() >= store.login_retry_at_s:
                 async with self._identify_lock:
                     with suppress(ClientError):
-                        if time.monotonic() >= store.refused_until_s:
+                        if time.monotonic() >= store.login_retry_at_s:
                             await store.identify_user()
                             self.version += 1
         return [each for each in stores if each.user is not None]

@@ -20,7 +20,7 @@ from uuid import UUID
 
 from streamlog.client import ConsumerRecord
 from streamlog.gateways.sqs.errors import AwsError, invalid_parameter
-from streamlog.gateways.sqs.parameters import AwsParameters, parse_json, whole_number
+from streamlog.gateways.sqs.parameters import AwsParameters, parse_bounded_int, parse_json
 from streamlog.gateways.sqs.protocols import NON_XML_CHARACTER
 from streamlog.model.dead_letter import DLQ_HEADER_PREFIX, QUEUE_HEADER, parse_dead_letter_origin
 
@@ -114,8 +114,10 @@ def message_from_record(record: ConsumerRecord, *, is_fifo: bool) -> StoredAwsMe
     origin = parse_dead_letter_origin(record.headers, source)
     first = origin or record
     mark = system.get("MessageDeduplicationId") or str(first.timestamp_ms)
-    id_ = system.get("MessageId") or derived_id(first.topic, first.partition, first.offset, mark)
-    sent_ms = whole_number(system.get("SentTimestamp"), 0, 1 << 47) or first.timestamp_ms
+    id_ = system.get("MessageId") or deterministic_uuid(
+        first.topic, first.partition, first.offset, mark
+    )
+    sent_ms = parse_bounded_int(system.get("SentTimestamp"), 0, 1 << 47) or first.timestamp_ms
     message = AwsMessage(record.value or b"", attributes, record.key or b"", system)
     if origin is None:
         return StoredAwsMessage(message, id_, sent_ms, "", 0)
@@ -124,7 +126,7 @@ def message_from_record(record: ConsumerRecord, *, is_fifo: bool) -> StoredAwsMe
     )
 
 
-def derived_id(*parts: object) -> str:
+def deterministic_uuid(*parts: object) -> str:
     """Return a deterministic UUID, which is a hash of the arguments."""
     return str(UUID(bytes=sha256(repr(parts).encode()).digest()[:16], version=4))
 
@@ -222,7 +224,7 @@ def _is_number(text: str) -> bool:
     return not number or (len(digits) <= NUMBER_DIGITS_MAX and least <= number <= most)
 
 
-def validated_token(parameters: AwsParameters, name: str) -> str:
+def validated_fifo_id(parameters: AwsParameters, name: str) -> str:
     """Return a validated MessageGroupId or MessageDeduplicationId, or "". Raises AwsError."""
     if (token := parameters.text(name)) and not _TOKEN.fullmatch(token):
         raise invalid_parameter(

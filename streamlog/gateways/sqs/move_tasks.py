@@ -24,7 +24,7 @@ from typing import Any, Final
 from streamlog.client import ClientError
 from streamlog.gateways.sqs.call import Action, AwsCall, raise_first_failure
 from streamlog.gateways.sqs.errors import AwsError, as_aws_error, invalid_parameter, no_queue_error
-from streamlog.gateways.sqs.messages import AwsMessage, derived_id
+from streamlog.gateways.sqs.messages import AwsMessage, deterministic_uuid
 from streamlog.gateways.sqs.protocols import ActionResult
 from streamlog.gateways.sqs.queues import dead_letter_sources, visible_message_count
 from streamlog.gateways.sqs.receiving import ReceivedSqsMessage, receive
@@ -74,17 +74,17 @@ class _MoveTask:
         self, call: AwsCall, source: AwsResource, origins: list[str], task: dict[str, Any], end: int
     ) -> None:
         self._store = call.store
-        self._source = source
+        self._source_queue = source
         self._origin_queues = origins
-        self._task = task
+        self._status_report = task
         self._move_tasks = call.move_tasks
         self._end_offset = end
         self.id = str(task["StartedTimestamp"])
 
     async def save_report(self, **changes: str) -> None:
-        self._task.update(changes, reported_ms=now_ms())
+        self._status_report.update(changes, reported_ms=now_ms())
         await self._store.alter(
-            self._source, {_TASK_LABEL_PREFIX + self.id: json.dumps(self._task)}
+            self._source_queue, {_TASK_LABEL_PREFIX + self.id: json.dumps(self._status_report)}
         )
 
     async def run(self, share: ExitStack) -> None:
@@ -105,33 +105,33 @@ class _MoveTask:
                     await self.save_report(**end)
             except (ClientError, TimeoutError):
                 self._move_tasks.keep_unsaved_report(
-                    self._source.name, self.id, json.dumps(self._task)
+                    self._source_queue.name, self.id, json.dumps(self._status_report)
                 )
 
     async def _move_all(self) -> str:
         """Move messages at the task's rate until none are left, and return "COMPLETED" or "CANCELLED"."""
-        task = self._task
+        task = self._status_report
         reported_s = time.monotonic()
         per_second = task["MaxNumberOfMessagesPerSecond"] or PER_SECOND_MAX
         was_idle = False
         while now_ms() - task["StartedTimestamp"] < DURATION_MS_MAX:
             began_s = time.monotonic()
             if began_s - reported_s >= REPORT_INTERVAL_S:
-                source = await self._store.find(SQS, self._source.name)
+                source = await self._store.find(SQS, self._source_queue.name)
                 reported_s = began_s
                 if source is None or self.id in source.labels_with_prefix(_CANCEL_LABEL_PREFIX):
                     return "CANCELLED"
-                self._source = source
+                self._source_queue = source
                 await self.save_report()
             found = await receive(
-                self._store, self._source, per_second // 10 or 1, 0, REPORT_TIMEOUT_MS
+                self._store, self._source_queue, per_second // 10 or 1, 0, REPORT_TIMEOUT_MS
             )
             if moved := await self._move_old_messages(found):
                 was_idle = False
                 await asyncio.sleep(began_s + moved / per_second - time.monotonic())
                 continue
             # Another receiver may take or return a message between two calls, so look twice.
-            is_idle = await self._is_idle(has_newer=bool(found))
+            is_idle = await self._has_no_old_messages(has_newer=bool(found))
             if is_idle and was_idle:
                 return "COMPLETED"
             was_idle = is_idle
@@ -139,14 +139,14 @@ class _MoveTask:
         why = "Messages were still in flight after 36 hours. Start another task."
         raise AwsError("MessagesInFlight", why)
 
-    async def _is_idle(self, *, has_newer: bool) -> bool:
+    async def _has_no_old_messages(self, *, has_newer: bool) -> bool:
         """Return whether the queue has no message left that predates the task, not even in flight.
 
         Call this after a receive that returned no such message. `has_newer` says that it returned later
         ones. The queue delivers its oldest messages first, so all that are still waiting are then later
         too.
         """
-        if (source := await self._store.find(SQS, self._source.name)) is None:
+        if (source := await self._store.find(SQS, self._source_queue.name)) is None:
             raise no_queue_error()
         hidden = source.description.leased + source.description.delayed
         return not hidden and (has_newer or not visible_message_count(source))
@@ -164,7 +164,9 @@ class _MoveTask:
             left = [each for each, _ in found]
             raise
         finally:
-            await self._store.receipts.release(self._source.stored_name, [d.receipt for d in left])
+            await self._store.receipts.release(
+                self._source_queue.stored_name, [d.receipt for d in left]
+            )
         return len(old)
 
     async def _move_messages(self, found: list[ReceivedSqsMessage]) -> None:
@@ -178,8 +180,10 @@ class _MoveTask:
             # A FIFO message must not be stored if the one before it has failed.
             for step in ([each] for each in copies) if queue.is_fifo else [copies]:
                 raise_first_failure(await self._store.writer.send(queue, step))
-            await self._store.receipts.ack(self._source.stored_name, [d.receipt for d, _ in part])
-            self._task[_MOVED_FIELD] += len(part)
+            await self._store.receipts.ack(
+                self._source_queue.stored_name, [d.receipt for d, _ in part]
+            )
+            self._status_report[_MOVED_FIELD] += len(part)
 
     def _destination_of(self, received: ReceivedSqsMessage) -> str:
         """Return the name of the queue to which a dead letter should move, or "" if there is none.
@@ -189,7 +193,7 @@ class _MoveTask:
         """
         _, decoded = received
         origin = decoded.source_queue.removeprefix(f"{SQS}.")
-        requested_queue = name_in_arn(SQS, self._task["DestinationArn"])
+        requested_queue = name_in_arn(SQS, self._status_report["DestinationArn"])
         return requested_queue or (origin if origin in self._origin_queues else "")
 
 
@@ -204,7 +208,9 @@ def _moved_copy(to: AwsResource, received: ReceivedSqsMessage) -> AwsMessage:
     message = decoded.message
     system = {key: message.system.get(key, "") for key in ("SenderId", "AWSTraceHeader")}
     if to.is_fifo:
-        system["MessageDeduplicationId"] = derived_id(decoded.id, record.topic, record.offset)
+        system["MessageDeduplicationId"] = deterministic_uuid(
+            decoded.id, record.topic, record.offset
+        )
     return replace(message, system=system)
 
 
@@ -256,10 +262,10 @@ async def _start_move_task(call: AwsCall) -> ActionResult:
     ]:
         await call.store.alter(source, dict.fromkeys(old))
     move = _MoveTask(call, source, origins, task, await call.store.reader.find_offset(source))
-    running = call.move_tasks.running_shares
+    running = call.move_tasks.running_task_limit
     user = await call.store.identify_user()
     if not running.may_take(user):
-        why = f"The gateway runs {running.used} move tasks{running.explain_refusal(user)}. Wait for one to end."
+        why = f"The gateway runs {running.used} move tasks{running.describe_user_share(user)}. Wait for one to end."
         raise AwsError("RequestThrottled", why)
     with ExitStack() as share:
         share.enter_context(running.holding(user))

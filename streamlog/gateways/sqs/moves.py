@@ -14,7 +14,7 @@ class LocalMoveTasks:
     """A gateway's limit on running SQS message move tasks, and their results that it could not save."""
 
     def __init__(self) -> None:
-        self.running_shares = SharedLimit(RUNNING_MAX)
+        self.running_task_limit = SharedLimit(RUNNING_MAX)
         self.unsaved_reports: dict[tuple[str, str], str] = {}
         """The final reports that could not be stored in the cluster, by queue and task id."""
 

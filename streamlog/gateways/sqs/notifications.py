@@ -20,7 +20,7 @@ from typing import Final
 from streamlog.client import ClientError, ConsumerRecord, TopicUnknown
 from streamlog.gateways.sqs.messages import (
     AwsMessage,
-    derived_id,
+    deterministic_uuid,
     message_from_record,
     sequence_number,
 )
@@ -53,13 +53,13 @@ class SnsNotification:
         found = message_from_record(record, is_fifo=topic.is_fifo)
         return cls(found.message, found.id, record.offset, record.timestamp_ms, topic.is_fifo)
 
-    def is_for(self, subscription: SnsSubscription) -> bool:
+    def is_addressed_to(self, subscription: SnsSubscription) -> bool:
         """Return whether Publish listed this subscription as a recipient of the message."""
         return subscription.tag in self.message.system.get(RECIPIENTS_ATTRIBUTE, "")
 
     def copy_id(self, subscription: SnsSubscription) -> str:
         """Return the id that deduplicates this message when it is delivered to a subscription's queue."""
-        return derived_id(self.id, self.offset, subscription.id)
+        return deterministic_uuid(self.id, self.offset, subscription.id)
 
     @cached_property
     def raw_copy(self) -> AwsMessage:
@@ -89,7 +89,9 @@ class SnsNotification:
         return replace(self.raw_copy, body=body.encode(), attributes={})
 
 
-def split_into_steps(notifications: Sequence[SnsNotification]) -> Iterator[list[SnsNotification]]:
+def split_into_delivery_batches(
+    notifications: Sequence[SnsNotification],
+) -> Iterator[list[SnsNotification]]:
     """Split notifications into consecutive batches with at most one message per FIFO message group.
 
     The batches are delivered one after the other. So if a delivery fails, no later message of its group
@@ -108,7 +110,7 @@ def split_into_steps(notifications: Sequence[SnsNotification]) -> Iterator[list[
         yield step
 
 
-async def deliver_step(
+async def deliver_batch(
     store: ResourceStore, subscription: SnsSubscription, step: Sequence[SnsNotification]
 ) -> str:
     """Send a batch of notifications to a subscription's SQS queue, with the login of `store`.
@@ -120,7 +122,7 @@ async def deliver_step(
     is_raw = subscription.fields.get("RawMessageDelivery") == "true"
     left = list(step)
     causes = list[str]()
-    for name, title in _destinations_with_titles(subscription):
+    for name, title in _destinations_with_descriptions(subscription):
         queue = await store.find(SQS, name, cached=True) if left else None
         if queue is None or (queue.is_fifo and not left[0].is_fifo):
             causes.append(_unusable_queue_text(title, queue))
@@ -157,7 +159,7 @@ async def destination_problem(
     """
     causes = list[str]()
     usable = list[str]()
-    for name, title in _destinations_with_titles(subscription):
+    for name, title in _destinations_with_descriptions(subscription):
         queue = await store.find(SQS, name)
         if queue is None or (queue.is_fifo and not topic.is_fifo):
             causes.append(_unusable_queue_text(title, queue))
@@ -169,7 +171,7 @@ async def destination_problem(
     return " ".join((*causes, effect))
 
 
-def _destinations_with_titles(subscription: SnsSubscription) -> list[tuple[str, str]]:
+def _destinations_with_descriptions(subscription: SnsSubscription) -> list[tuple[str, str]]:
     """Return the name of each destination queue, with a phrase that names it in error texts."""
     roles = zip(subscription.destinations, ("queue", "dead-letter queue"), strict=False)
     return [(name, f"{role} {name}") for name, role in roles]

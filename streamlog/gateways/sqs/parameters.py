@@ -44,7 +44,7 @@ class AwsParameters:
         """Return an integer parameter within the bounds, or None if it is absent."""
         if (value := self._values.get(name)) is None:
             return None
-        if (number := whole_number(value, least, most)) is None:
+        if (number := parse_bounded_int(value, least, most)) is None:
             raise invalid_parameter(name, value, f"{name} must be >= {least} and <= {most}")
         return number
 
@@ -76,7 +76,7 @@ class AwsParameters:
         return kind() if value in (None, "") else _require_type(name, value, kind)
 
 
-def whole_number(value: object, least: int, most: int) -> int | None:
+def parse_bounded_int(value: object, least: int, most: int) -> int | None:
     """Convert an integer or its text. Return None if it is invalid or outside the bounds."""
     is_whole = isinstance(value, str | int) and re.fullmatch("-?[0-9]{1,18}", str(value))
     return number if is_whole and least <= (number := int(str(value))) <= most else None

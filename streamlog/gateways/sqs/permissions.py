@@ -48,7 +48,7 @@ def default_topic_policy(arn: str) -> dict[str, Any]:
     return {"Version": "2008-10-17", "Id": "__default_policy_ID", "Statement": [statement]}
 
 
-async def _policy_without_label(call: AwsCall) -> tuple[AwsResource, dict[str, Any], bool]:
+async def _policy_without_statement(call: AwsCall) -> tuple[AwsResource, dict[str, Any], bool]:
     """Remove the statement that the request's Label names from a copy of a queue's or topic's Policy.
 
     Return the queue or topic, the resulting policy, and whether there was such a statement.
@@ -84,7 +84,10 @@ def _check_queue_actions(actions: Sequence[str]) -> None:
 
 
 async def _add_permission(call: AwsCall) -> ActionResult:
-    (resource, policy, was_there), parameters = await _policy_without_label(call), call.parameters
+    (resource, policy, was_there), parameters = (
+        await _policy_without_statement(call),
+        call.parameters,
+    )
     accounts = parameters.text_list("AWSAccountIds") or parameters.text_list("AWSAccountId")
     if not (actions := parameters.text_list("Actions") or parameters.text_list("ActionName")):
         raise missing_parameter("Actions" if call.service == SQS else "ActionName")
@@ -117,7 +120,7 @@ def _single_or_list(values: list[str]) -> str | list[str]:
 
 
 async def _remove_permission(call: AwsCall) -> ActionResult:
-    resource, policy, was_there = await _policy_without_label(call)
+    resource, policy, was_there = await _policy_without_statement(call)
     if not was_there and call.service != SNS:
         raise invalid_parameter(
             "Label", call.parameters.text("Label"), "can't find label on existing policy"

@@ -18,20 +18,26 @@ from typing import Any, Final
 
 from streamlog.client import ClientError
 from streamlog.gateways.sqs import filter_policy
-from streamlog.gateways.sqs.call import Action, AwsCall, Failure, check_batch_size, single_outcome
+from streamlog.gateways.sqs.call import (
+    Action,
+    AwsCall,
+    Failure,
+    check_batch_size,
+    only_result_or_raise,
+)
 from streamlog.gateways.sqs.errors import AwsError, invalid_parameter
-from streamlog.gateways.sqs.messages import AwsMessage, parse_message_attributes, validated_token
+from streamlog.gateways.sqs.messages import AwsMessage, parse_message_attributes, validated_fifo_id
 from streamlog.gateways.sqs.notifications import (
     RECIPIENTS_ATTRIBUTE,
     TOPIC_ARN,
     SnsNotification,
-    deliver_step,
-    split_into_steps,
+    deliver_batch,
+    split_into_delivery_batches,
 )
 from streamlog.gateways.sqs.parameters import AwsParameters, parse_json
 from streamlog.gateways.sqs.protocols import ActionResult
 from streamlog.gateways.sqs.reader import CALLS_AT_ONCE
-from streamlog.gateways.sqs.resources import SNS, SQS, AwsResource, now_ms, topic_message_bytes
+from streamlog.gateways.sqs.resources import SNS, SQS, AwsResource, now_ms, topic_message_bytes_max
 from streamlog.gateways.sqs.store import ResourceStore
 from streamlog.gateways.sqs.subscription_labels import SnsSubscription, subscriptions_of
 from streamlog.gateways.sqs.writer import SentAwsMessage
@@ -44,7 +50,7 @@ _DEDUPLICATION_ID: Final = "MessageDeduplicationId"
 
 
 @dataclass
-class _FilterInput:
+class _FilterableMessage:
     """A published message that is tested against SNS filter policies.
 
     Its body and its attributes are each parsed at most once, however many policies there are.
@@ -107,12 +113,12 @@ def _parse_message(call: AwsCall, topic: AwsResource, parameters: AwsParameters)
     system = {"SenderId": call.key_id, "Subject": subject, TOPIC_ARN: call.arn(SNS, topic.name)}
     if topic.is_fifo:
         system[_DEDUPLICATION_ID] = (
-            validated_token(parameters, _DEDUPLICATION_ID) or sha256(body).hexdigest()
+            validated_fifo_id(parameters, _DEDUPLICATION_ID) or sha256(body).hexdigest()
         )
-    group = validated_token(parameters, "MessageGroupId").encode()
+    group = validated_fifo_id(parameters, "MessageGroupId").encode()
     attributes = parse_message_attributes(parameters, ATTRIBUTES_MAX, "ParameterValueInvalid")
     message = AwsMessage(body, attributes, group, system)
-    if message.size_bytes > (most := topic_message_bytes(topic)):
+    if message.size_bytes > (most := topic_message_bytes_max(topic)):
         why = f"Message too long: {message.size_bytes} bytes, but the limit is {most}"
         raise AwsError("InvalidParameter", f"Invalid parameter: {why}")
     if not (structure := parameters.text("MessageStructure")):
@@ -141,7 +147,7 @@ async def _publish_all(
     direct = {
         each.id: each
         for each in confirmed
-        if await call.fan_out.relies_on_publishers(topic, each)
+        if await call.fan_out.uses_publisher_permissions(topic, each)
         and await call.store.may_send(each.destinations)
     }
     from_log = [[each for each in recipients if each.id not in direct] for recipients in chosen]
@@ -157,7 +163,7 @@ async def _publish_all(
         await call.fan_out.deliver_published(topic, every.values(), max(offsets) + 1)
     if direct:
         to = [[each for each in recipients if each.id in direct] for recipients in chosen]
-        await _deliver_directly(call, topic, list(zip(messages, outcomes, to, strict=True)))
+        await _deliver_as_publisher(call, topic, list(zip(messages, outcomes, to, strict=True)))
     return [
         {"MessageId": each.id, "SequenceNumber": each.sequence_number}
         if isinstance(each, SentAwsMessage)
@@ -172,13 +178,15 @@ async def _choose_recipients(
     """Return, for each message, the subscriptions whose filter policies it passes."""
 
     def choose() -> list[list[SnsSubscription]]:
-        return [list(filter(_FilterInput(each, store).passes, subscriptions)) for each in messages]
+        return [
+            list(filter(_FilterableMessage(each, store).passes, subscriptions)) for each in messages
+        ]
 
     is_large = sum(each.size_bytes for each in messages) > INLINE_FILTER_BYTES_MAX
     return await store.run_in_thread(choose) if is_large else choose()
 
 
-async def _deliver_directly(
+async def _deliver_as_publisher(
     call: AwsCall,
     topic: AwsResource,
     published: list[tuple[AwsMessage, SentAwsMessage | ClientError, list[SnsSubscription]]],
@@ -190,8 +198,8 @@ async def _deliver_directly(
 
     async def deliver_all(subscription: SnsSubscription) -> None:
         wanted = [each for each, to in notifications if subscription in to]
-        for step in split_into_steps(wanted):
-            await deliver_step(call.store, subscription, step)
+        for step in split_into_delivery_batches(wanted):
+            await deliver_batch(call.store, subscription, step)
 
     notifications = [
         (SnsNotification(message, sent.id, sent.offset, now_ms(), topic.is_fifo), to)
@@ -209,7 +217,7 @@ async def _publish(call: AwsCall) -> ActionResult:
         raise invalid_parameter("PhoneNumber", number, "This gateway sends no SMS")
     topic = await call.requested_topic("TargetArn" if parameters.text("TargetArn") else "TopicArn")
     _check_fifo_parameters(topic, parameters)
-    return single_outcome(
+    return only_result_or_raise(
         await _publish_all(call, topic, [_parse_message(call, topic, parameters)])
     )
 
@@ -219,7 +227,7 @@ async def _publish_batch(call: AwsCall) -> ActionResult:
     entries = call.batch_entries("PublishBatchRequestEntries")
     for each in entries.values():
         _check_fifo_parameters(topic, each)
-    check_batch_size(entries, "Message", topic_message_bytes(topic))
+    check_batch_size(entries, "Message", topic_message_bytes_max(topic))
     return await call.run_batch(
         entries, partial(_parse_message, call, topic), partial(_publish_all, call, topic)
     )

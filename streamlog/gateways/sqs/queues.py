@@ -129,7 +129,7 @@ async def _requested_attributes(call: AwsCall, name: str) -> dict[str, str]:
     return requested
 
 
-def _check_throughput(present: Mapping[str, str], requested: Mapping[str, str]) -> None:
+def _check_fifo_throughput_limit(present: Mapping[str, str], requested: Mapping[str, str]) -> None:
     names = "FifoThroughputLimit", "DeduplicationScope"
     limit, scope = ({**present, **requested}.get(name) for name in names)
     if requested.keys() & names and limit == "perMessageGroupId" and scope != "messageGroup":
@@ -179,7 +179,7 @@ async def _create_queue(call: AwsCall) -> ActionResult:
         name, {}, call.parameters.text_map("tags") or call.parameters.text_map("Tags")
     )
     if (queue := await call.store.find(SQS, name)) is None:
-        _check_throughput({}, requested)
+        _check_fifo_throughput_limit({}, requested)
         labels, settings = _to_labels_and_settings(requested)
         settings = {
             **_NEW_QUEUE_SETTINGS,
@@ -203,7 +203,7 @@ async def _set_queue_attributes(call: AwsCall) -> ActionResult:
     if not call.parameters.has("Attributes"):
         raise missing_parameter("Attributes")
     requested = await _requested_attributes(call, queue.name)
-    _check_throughput(queue.labels_with_prefix(ATTRIBUTE_LABEL_PREFIX), requested)
+    _check_fifo_throughput_limit(queue.labels_with_prefix(ATTRIBUTE_LABEL_PREFIX), requested)
     labels, settings = _to_labels_and_settings(requested)
     labels = {**labels, **await call.store.deduplication_scope_labels(queue, requested)}
     before_s = numeric_attribute(queue, _RETENTION_ATTRIBUTE)
@@ -237,7 +237,7 @@ async def _sync_topic_retention(call: AwsCall, queue: AwsResource) -> None:
         await call.store.set_retention(queue, written_s := wanted_s)
 
 
-async def _count_not_yet_due(call: AwsCall, queue: AwsResource) -> int:
+async def _count_delayed_fifo_messages(call: AwsCall, queue: AwsResource) -> int:
     """Estimate how many messages of a FIFO queue are still waiting for the queue's delay to pass."""
     if not (queue.is_fifo and queue.delay_s and visible_message_count(queue)):
         return 0
@@ -252,7 +252,7 @@ async def _get_queue_attributes(call: AwsCall) -> ActionResult:
     queue = await call.requested_queue()
     names = call.parameters.text_list("AttributeNames")
     described = queue.description
-    early = await _count_not_yet_due(call, queue)
+    early = await _count_delayed_fifo_messages(call, queue)
     found = {
         "QueueArn": call.arn(SQS, queue.name),
         "ApproximateNumberOfMessages": str(visible_message_count(queue) - early),
@@ -317,7 +317,10 @@ async def _purge_queue(call: AwsCall) -> ActionResult:
         raise AwsError("PurgeQueueInProgress", why)
     labels: LabelChanges = {}
     if queue.is_fifo:
-        labels = {**await call.store.stop_caching(queue), **deduplication.forget_ids_labels()}
+        labels = {
+            **await call.store.stop_caching(queue),
+            **deduplication.labels_to_reset_deduplication(),
+        }
     await call.store.purge(queue)
     await call.store.alter(queue, {**labels, "purged_ms": str(now_ms())})
     return {}

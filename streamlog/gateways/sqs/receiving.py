@@ -17,7 +17,13 @@ from zlib import crc32
 
 from streamlog.client.queues.receipts import LeasedRecord
 from streamlog.gateways.sqs.attributes import VISIBILITY_S_MAX, WAIT_S_MAX
-from streamlog.gateways.sqs.call import BATCH_ENTRIES_MAX, Action, AwsCall, Failure, single_outcome
+from streamlog.gateways.sqs.call import (
+    BATCH_ENTRIES_MAX,
+    Action,
+    AwsCall,
+    Failure,
+    only_result_or_raise,
+)
 from streamlog.gateways.sqs.errors import AwsError, invalid_parameter, missing_parameter
 from streamlog.gateways.sqs.messages import (
     ENCODING_ATTRIBUTE,
@@ -28,7 +34,7 @@ from streamlog.gateways.sqs.messages import (
     md5_of_attributes,
     message_from_record,
     sequence_number,
-    validated_token,
+    validated_fifo_id,
 )
 from streamlog.gateways.sqs.parameters import AwsParameters
 from streamlog.gateways.sqs.protocols import ActionResult
@@ -66,12 +72,14 @@ async def receive(
         due = await asyncio.shield(_keep_due_messages(store, queue, found, lease_ms))
         if due or not found or (left_s := end_s - time.monotonic()) <= 0:
             return due
-        await asyncio.sleep(min(left_s, CACHE_S, (_due_ms(queue, found[0][1]) - now_ms()) / 1_000))
+        await asyncio.sleep(
+            min(left_s, CACHE_S, (_delay_ends_at_ms(queue, found[0][1]) - now_ms()) / 1_000)
+        )
         queue = await store.find(SQS, queue.name, cached=True) or queue
     return await _receive_unexpired(store, queue, count, max(0, end_s - time.monotonic()), lease_ms)
 
 
-def _due_ms(queue: AwsResource, message: StoredAwsMessage) -> int:
+def _delay_ends_at_ms(queue: AwsResource, message: StoredAwsMessage) -> int:
     """Return the Unix time at which a FIFO message's delay ends. A dead letter is not delayed."""
     return 0 if message.source_queue else message.sent_ms + queue.delay_s * 1_000
 
@@ -87,7 +95,9 @@ async def _keep_due_messages(
     early = list[bytes]()
     waiting_groups = set[bytes]()
     for delivery, each in found:
-        if (due_ms := _due_ms(queue, each)) > now_ms() or each.message.group_id in waiting_groups:
+        if (
+            due_ms := _delay_ends_at_ms(queue, each)
+        ) > now_ms() or each.message.group_id in waiting_groups:
             waiting_groups.add(each.message.group_id)
             early.append(delivery.receipt)
         else:
@@ -135,7 +145,7 @@ async def _receive_message(call: AwsCall) -> ActionResult:
         wait_s = numeric_attribute(queue, "ReceiveMessageWaitTimeSeconds")
     if (lease_s := parameters.number("VisibilityTimeout", 0, VISIBILITY_S_MAX)) is None:
         lease_s = config_of(queue).lease_ms // 1_000
-    validated_token(parameters, "ReceiveRequestAttemptId")  # It is checked, but has no effect.
+    validated_fifo_id(parameters, "ReceiveRequestAttemptId")  # It is checked, but has no effect.
     system = {
         *parameters.text_list("AttributeNames"),
         *parameters.text_list("MessageSystemAttributeNames"),
@@ -221,7 +231,7 @@ def _decode_receipt_handle(queue: str, parameters: AwsParameters) -> tuple[bytes
     )
 
 
-async def _queue_of_handles(call: AwsCall) -> str:
+async def _queue_of_receipt_handles(call: AwsCall) -> str:
     """Return the cluster's name for the queue of a request that carries receipt handles.
 
     A valid handle's checksum confirms the name. The cluster is then not asked, because a quota could
@@ -245,14 +255,14 @@ async def _delete_messages(
 
 
 async def _delete_message(call: AwsCall) -> ActionResult:
-    queue = await _queue_of_handles(call)
-    return single_outcome(
+    queue = await _queue_of_receipt_handles(call)
+    return only_result_or_raise(
         await _delete_messages(call, queue, [_decode_receipt_handle(queue, call.parameters)])
     )
 
 
 async def _delete_message_batch(call: AwsCall) -> ActionResult:
-    queue = await _queue_of_handles(call)
+    queue = await _queue_of_receipt_handles(call)
     return await call.run_batch(
         call.batch_entries(),
         partial(_decode_receipt_handle, queue),
@@ -280,14 +290,14 @@ async def _extend_leases(
 
 
 async def _change_visibility(call: AwsCall) -> ActionResult:
-    queue = await _queue_of_handles(call)
-    return single_outcome(
+    queue = await _queue_of_receipt_handles(call)
+    return only_result_or_raise(
         await _extend_leases(call, queue, [_parse_visibility_change(queue, call.parameters)])
     )
 
 
 async def _change_visibility_batch(call: AwsCall) -> ActionResult:
-    queue = await _queue_of_handles(call)
+    queue = await _queue_of_receipt_handles(call)
     return await call.run_batch(
         call.batch_entries(),
         partial(_parse_visibility_change, queue),

@@ -14,7 +14,7 @@ from hashlib import sha256
 from typing import Final
 
 from streamlog.client import Binding, HeaderCondition, QueueDescription
-from streamlog.gateways.sqs.parameters import whole_number
+from streamlog.gateways.sqs.parameters import parse_bounded_int
 
 ACCOUNT: Final = "123456789012"
 SQS: Final = "sqs"
@@ -59,7 +59,7 @@ class AwsResource:
     @property
     def delay_s(self) -> int:
         """The queue's DelaySeconds."""
-        return whole_number(self.attribute("DelaySeconds"), 0, 86_400) or 0
+        return parse_bounded_int(self.attribute("DelaySeconds"), 0, 86_400) or 0
 
     def labels_with_prefix(self, prefix: str) -> dict[str, str]:
         """Return the labels that begin with a prefix, with the prefix removed."""
@@ -71,12 +71,14 @@ class AwsResource:
         return self.description.labels.get(ATTRIBUTE_LABEL_PREFIX + name, "")
 
 
-def topic_message_bytes(topic: AwsResource) -> int:
+def topic_message_bytes_max(topic: AwsResource) -> int:
     """Return the most bytes that a message, or a batch of messages, may have in an SNS topic."""
-    return whole_number(topic.attribute("MaximumMessageSize"), 1, 1 << 20) or TOPIC_MESSAGE_BYTES
+    return (
+        parse_bounded_int(topic.attribute("MaximumMessageSize"), 1, 1 << 20) or TOPIC_MESSAGE_BYTES
+    )
 
 
-def topic_binding(name: str) -> Binding:
+def binding_for_sns_topic(name: str) -> Binding:
     """Return the binding for the streamlog queue whose labels store a new SNS topic's configuration.
 
     That queue must stay empty, so the binding matches no record.

@@ -8,7 +8,13 @@ from hashlib import sha256
 from typing import Final
 
 from streamlog.gateways.sqs.attributes import DELAY_S_MAX, MESSAGE_BYTES_MAX
-from streamlog.gateways.sqs.call import Action, AwsCall, Failure, check_batch_size, single_outcome
+from streamlog.gateways.sqs.call import (
+    Action,
+    AwsCall,
+    Failure,
+    check_batch_size,
+    only_result_or_raise,
+)
 from streamlog.gateways.sqs.errors import AwsError, invalid_parameter, missing_parameter
 from streamlog.gateways.sqs.messages import (
     AwsMessage,
@@ -16,7 +22,7 @@ from streamlog.gateways.sqs.messages import (
     md5_of,
     md5_of_attributes,
     parse_message_attributes,
-    validated_token,
+    validated_fifo_id,
 )
 from streamlog.gateways.sqs.parameters import AwsParameters
 from streamlog.gateways.sqs.protocols import NON_XML_CHARACTER, ActionResult
@@ -74,8 +80,8 @@ def _parse_message(
             raise invalid_parameter("MessageSystemAttributes", name, why)
     if queue.is_fifo:
         name = "MessageDeduplicationId"
-        system[name] = validated_token(parameters, name) or sha256(body).hexdigest()
-    group = validated_token(parameters, "MessageGroupId").encode()
+        system[name] = validated_fifo_id(parameters, name) or sha256(body).hexdigest()
+    group = validated_fifo_id(parameters, "MessageGroupId").encode()
     attributes = parse_message_attributes(parameters, ATTRIBUTES_MAX, "InvalidParameterValue")
     message = AwsMessage(body, attributes, group, system)
     if message.size_bytes > (most := numeric_attribute(queue, "MaximumMessageSize")):
@@ -109,7 +115,7 @@ def _send_result(message: AwsMessage, sent: SentAwsMessage) -> ActionResult:
 async def _send_message(call: AwsCall) -> ActionResult:
     queue = await call.requested_queue(cached=True)
     _check_fifo_parameters(queue, call.parameters)
-    return single_outcome(
+    return only_result_or_raise(
         await _send_messages(call, queue, [_parse_message(call, queue, call.parameters)])
     )
 

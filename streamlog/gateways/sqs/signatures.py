@@ -60,7 +60,7 @@ def verify(signature: AwsSignature, request: SignedRequest, secret: str, now_s: 
         )
         raise AwsError("IncompleteSignature", why)
     time = values["x-amz-date"][0].decode("latin-1")
-    _check_time(time, signature.date, now_s)
+    _check_request_time(time, signature.date, now_s)
     canonical = (
         request.method.encode(),
         quote(request.path, safe="/~").encode(),
@@ -82,7 +82,7 @@ def verify(signature: AwsSignature, request: SignedRequest, secret: str, now_s: 
         )
 
 
-def _check_time(time: str, date: str, now_s: float) -> None:
+def _check_request_time(time: str, date: str, now_s: float) -> None:
     try:
         signed_s = datetime.strptime(time, "%Y%m%dT%H%M%SZ").replace(tzinfo=UTC).timestamp()
     except ValueError:

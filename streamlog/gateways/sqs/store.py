@@ -24,7 +24,7 @@ from streamlog.client.errors import (
 )
 from streamlog.client.queues.receipts import LeasedRecord, ReceiptClient
 from streamlog.gateways.sqs import deduplication, filter_policy
-from streamlog.gateways.sqs.parameters import whole_number
+from streamlog.gateways.sqs.parameters import parse_bounded_int
 from streamlog.gateways.sqs.reader import CALLS_AT_ONCE, ResourceReader
 from streamlog.gateways.sqs.resources import (
     SQS,
@@ -67,7 +67,7 @@ class ResourceStore:
         self._secret = secret
         self.user: str | None = None
         """The principal. It is empty without a login, and None while it is not known."""
-        self.refused_until_s = 0.0
+        self.login_retry_at_s = 0.0
         self.delivery_slots = asyncio.Semaphore(CALLS_AT_ONCE)
         """Bounds the subscriptions that are served at the same time, and so their memory."""
         self.compile_filter_cached = lru_cache(FILTERS_MAX)(filter_policy.compile_policy)
@@ -77,7 +77,7 @@ class ResourceStore:
         self._connect, self._client = connect, (client := connect())
         self._admin = client.admin()
         self.receipts = ReceiptClient(client)
-        self._poll_counts: dict[Client, int] = {}
+        self._long_poll_counts: dict[Client, int] = {}
         """The number of long polls in progress on each client."""
         self.writer = ResourceWriter(client)
         self.reader = ResourceReader(client, self._admin)
@@ -85,7 +85,7 @@ class ResourceStore:
 
     async def close(self) -> None:
         """Close the clients without waiting, because no caller is waiting for unsent messages."""
-        for each in (self._client, *self._poll_counts):
+        for each in (self._client, *self._long_poll_counts):
             with suppress(ClientError):
                 await each.close(0)
 
@@ -107,7 +107,7 @@ class ResourceStore:
 
     def mark_login_refused(self) -> None:
         """Record that the cluster has refused the login, and pause its use in background work."""
-        self.user, self.refused_until_s = None, time.monotonic() + REFUSED_KEY_S
+        self.user, self.login_retry_at_s = None, time.monotonic() + REFUSED_KEY_S
 
     def sign(self, claim: str) -> str:
         """Return a short HMAC of `claim` under this store's API key, or "" if there is no key."""
@@ -169,7 +169,7 @@ class ResourceStore:
         if len(cache) >= CACHED_MAX:
             cache.clear()
         changing_ms = (
-            whole_number(resource.description.labels.get(_NO_CACHE_LABEL), 0, 1 << 47) or 0
+            parse_bounded_int(resource.description.labels.get(_NO_CACHE_LABEL), 0, 1 << 47) or 0
         )
         if abs(now_ms() - changing_ms) > _NO_CACHE_MS:
             cache[key] = resource
@@ -261,12 +261,12 @@ class ResourceStore:
         If the attributes change the deduplication scope, the labels ensure that duplicates of earlier
         messages are still detected. Otherwise there are none.
         """
-        if not deduplication.changes_scope(resource, attributes, now_ms()):
+        if not deduplication.changes_deduplication_scope(resource, attributes, now_ms()):
             return {}
         labels = await self.stop_caching(resource)
         return {
             **labels,
-            **deduplication.end_epoch_labels(
+            **deduplication.labels_for_next_epoch(
                 resource, await self.reader.find_offset(resource), now_ms()
             ),
         }
@@ -329,7 +329,7 @@ class ResourceStore:
 
         Long polls use separate connections, so they never block the send that they are waiting for.
         """
-        polls = self._poll_counts
+        polls = self._long_poll_counts
         client = next((each for each in polls if polls[each] < POLLS_MAX), None) or self._connect()
         polls[client] = polls.get(client, 0) + 1
         try:

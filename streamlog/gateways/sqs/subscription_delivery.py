@@ -16,7 +16,11 @@ from typing import Final
 from streamlog.client import AuthenticationFailed, ClientError
 from streamlog.gateways.log import GatewayLog
 from streamlog.gateways.sqs.keys import GatewayKeys
-from streamlog.gateways.sqs.notifications import SnsNotification, deliver_step, split_into_steps
+from streamlog.gateways.sqs.notifications import (
+    SnsNotification,
+    deliver_batch,
+    split_into_delivery_batches,
+)
 from streamlog.gateways.sqs.resources import SNS, AwsResource, LabelChanges
 from streamlog.gateways.sqs.store import CACHE_S, ResourceStore
 from streamlog.gateways.sqs.subscription_labels import PROOFS_MAX, SnsSubscription, subscriptions_of
@@ -43,12 +47,12 @@ class SubscriptionDeliverer:
         self.position = self._target_offset = subscription.position
         self.problem = ""
         """Why the last attempt failed. It is empty after a success."""
-        self.save_denial = ""
+        self.save_denied_reason = ""
         """Why the owner may not store the position, or "". Deliveries stop, or they would repeat."""
-        self.is_running = self.is_late = False
+        self.is_running = self.is_lagging = False
         self._retry_at_s = 0.0
-        self._proven_claim = ""
-        self._progress = asyncio.Event()
+        self._verified_ownership_claim = ""
+        self._progress_event = asyncio.Event()
 
     def update(self, topic: AwsResource, subscription: SnsSubscription) -> None:
         """Use this description of the topic and the subscription, unless the current one is newer."""
@@ -72,7 +76,7 @@ class SubscriptionDeliverer:
     async def wait_until_delivered(self, end_offset: int) -> None:
         """Wait until all messages below an offset are delivered, or the attempt has failed."""
         while self.is_running and self.position < end_offset:
-            await self._progress.wait()
+            await self._progress_event.wait()
 
     async def run(self) -> None:
         """Deliver messages until the requested offset is reached or something fails."""
@@ -80,14 +84,14 @@ class SubscriptionDeliverer:
             while self.position < self._target_offset:
                 await self._deliver_next(await self.owner_store())
             self.problem = ""
-            self.is_late = False
+            self.is_lagging = False
         except (DeliveryBlocked, ClientError) as error:
             if str(error) != self.problem:
                 self._warn("subscription_held", str(error))
             self.problem, self._retry_at_s = str(error), time.monotonic() + RETRY_S
         finally:
             self.is_running = False
-            self._advance(self.position)
+            self._advance_delivered_offset(self.position)
 
     async def owner_store(self) -> ResourceStore:
         """Return a `ResourceStore` that is logged in as the subscription's owner.
@@ -106,13 +110,13 @@ class SubscriptionDeliverer:
                 f"This gateway has no valid key of the owner, {owner}. If that user was deleted, call"
                 " Subscribe again as another user. Otherwise, add one of its keys to the keys file."
             )
-        if owner and keys.verifies_signatures and claim != self._proven_claim:
+        if owner and keys.verifies_signatures and claim != self._verified_ownership_claim:
             proofs = {subscription.proof, *subscription.further_proofs}
             if not any(each.sign(claim) in proofs for each in stores):
                 raise DeliveryBlocked(
                     f"No key of {owner} at this gateway has signed the subscription. {_TAKE_OWNERSHIP_HINT}"
                 )
-            self._proven_claim = claim
+            self._verified_ownership_claim = claim
         return stores[-1]
 
     async def unsaved_labels(self) -> LabelChanges:
@@ -123,17 +127,20 @@ class SubscriptionDeliverer:
         """
         saved = self.subscription
         proofs = saved.further_proofs
-        if saved.proof and (claim := saved.ownership_claim(self.topic)) == self._proven_claim:
+        if (
+            saved.proof
+            and (claim := saved.ownership_claim(self.topic)) == self._verified_ownership_claim
+        ):
             newest = (await self._keys.stores_of_owner(saved.owner))[-PROOFS_MAX // 2 :]
             own = [proof for each in newest if (proof := each.sign(claim)) != saved.proof]
             if not {*own} <= {*proofs}:
                 proofs = tuple(dict.fromkeys((*own, *proofs)))[:PROOFS_MAX]
         now = replace(saved, position=self.position, further_proofs=proofs)
-        return now.progress_label(self.topic) if now != saved or self.save_denial else {}
+        return now.progress_label(self.topic) if now != saved or self.save_denied_reason else {}
 
     async def _deliver_next(self, store: ResourceStore) -> None:
-        if self.save_denial:
-            raise DeliveryBlocked(self.save_denial)
+        if self.save_denied_reason:
+            raise DeliveryBlocked(self.save_denied_reason)
         try:
             async with store.delivery_slots:
                 if time.monotonic() - self.topic.described_at_s > CACHE_S:
@@ -151,11 +158,13 @@ class SubscriptionDeliverer:
                     topic, self.position, self._target_offset
                 )
                 found = (SnsNotification.from_record(topic, each) for each in records)
-                for step in split_into_steps([each for each in found if each.is_for(subscription)]):
-                    if dropped := await deliver_step(store, subscription, step):
+                for step in split_into_delivery_batches(
+                    [each for each in found if each.is_addressed_to(subscription)]
+                ):
+                    if dropped := await deliver_batch(store, subscription, step):
                         self._warn("messages_dropped", dropped)
-                    self._advance(step[-1].offset + 1)
-                self._advance(end_offset)
+                    self._advance_delivered_offset(step[-1].offset + 1)
+                self._advance_delivered_offset(end_offset)
         except AuthenticationFailed:
             store.mark_login_refused()  # The key was revoked. The owner may have another one.
             raise
@@ -169,10 +178,10 @@ class SubscriptionDeliverer:
         else:
             self._target_offset = self.position
 
-    def _advance(self, position: int) -> None:
+    def _advance_delivered_offset(self, position: int) -> None:
         self.position = max(self.position, position)
-        self._progress.set()
-        self._progress = asyncio.Event()
+        self._progress_event.set()
+        self._progress_event = asyncio.Event()
 
     def _warn(self, event: str, reason: str) -> None:
         subscription = self.subscription

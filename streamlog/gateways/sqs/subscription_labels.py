@@ -20,7 +20,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from streamlog.gateways.sqs.parameters import parse_json, whole_number
+from streamlog.gateways.sqs.parameters import parse_bounded_int, parse_json
 from streamlog.gateways.sqs.resources import (
     SQS,
     AwsResource,
@@ -110,7 +110,8 @@ class SnsSubscription:
         width = PROOFS_MAX * (PROOF_CHARACTERS + 1) if self.proof else 0
         proofs = "".join(f" {each}" for each in self.further_proofs).ljust(width)
         return {
-            _DELIVERED_LABEL_PREFIX + self.tag: f"{self.position:012d}{_topic_stamp(topic)}{proofs}"
+            _DELIVERED_LABEL_PREFIX
+            + self.tag: f"{self.position:012d}{_creation_time_suffix(topic)}{proofs}"
         }
 
     def all_labels(self, topic: AwsResource) -> LabelChanges:
@@ -129,16 +130,16 @@ def subscriptions_of(topic: AwsResource) -> dict[str, SnsSubscription]:
         id_, _, field = key.partition(".")
         fields.setdefault(id_, {})[field] = mask_endpoint(value) if field == "Endpoint" else value
     whole = (pair for pair in fields.items() if {"Protocol", "Endpoint"} <= pair[1].keys())
-    return {id_: _with_owner(topic, SnsSubscription(id_, each)) for id_, each in whole}
+    return {id_: _with_owner_and_position(topic, SnsSubscription(id_, each)) for id_, each in whole}
 
 
-def _with_owner(topic: AwsResource, bare: SnsSubscription) -> SnsSubscription:
+def _with_owner_and_position(topic: AwsResource, bare: SnsSubscription) -> SnsSubscription:
     labels = topic.description.labels
     since, _, rest = labels.get(_OWNER_LABEL_PREFIX + bare.tag, "").partition(" ")
     proof, _, owner = rest.partition(" ")
     delivered, _, proofs = labels.get(_DELIVERED_LABEL_PREFIX + bare.tag, "").partition(" ")
-    offsets = since, delivered.removesuffix(_topic_stamp(topic))
-    position = max(whole_number(each, 0, _OFFSET_MAX) or 0 for each in offsets)
+    offsets = since, delivered.removesuffix(_creation_time_suffix(topic))
+    position = max(parse_bounded_int(each, 0, _OFFSET_MAX) or 0 for each in offsets)
     further = tuple(proofs.split()[:PROOFS_MAX])
     return SnsSubscription(bare.id, bare.fields, owner, proof, further, position)
 
@@ -166,7 +167,7 @@ def masked_endpoint_labels(topic: AwsResource) -> LabelChanges:
     }
 
 
-def _topic_stamp(topic: AwsResource) -> str:
+def _creation_time_suffix(topic: AwsResource) -> str:
     """Return a suffix made from a topic's creation time, to append to a saved delivery offset.
 
     The offset then does not apply to a later topic of the same name.
@@ -174,7 +175,7 @@ def _topic_stamp(topic: AwsResource) -> str:
     return f"@{topic.description.created_at_ms % (1 << 24):06x}"
 
 
-def stale_position_labels(topic: AwsResource) -> LabelChanges:
+def stale_position_removals(topic: AwsResource) -> LabelChanges:
     """Return the label changes that delete the saved delivery offsets of removed subscriptions."""
     in_use = {each.tag for each in subscriptions_of(topic).values()}
     return {

@@ -14,7 +14,7 @@ from typing import Final
 from streamlog.gateways.sqs import attributes, filter_policy
 from streamlog.gateways.sqs.call import Action, AwsCall
 from streamlog.gateways.sqs.errors import AwsError, invalid_parameter
-from streamlog.gateways.sqs.messages import derived_id
+from streamlog.gateways.sqs.messages import deterministic_uuid
 from streamlog.gateways.sqs.protocols import ActionResult
 from streamlog.gateways.sqs.resources import (
     ACCOUNT,
@@ -24,13 +24,13 @@ from streamlog.gateways.sqs.resources import (
     AwsResource,
     LabelChanges,
     name_in_arn,
-    topic_message_bytes,
+    topic_message_bytes_max,
 )
 from streamlog.gateways.sqs.subscription_labels import (
     SnsSubscription,
     labels_size_bytes,
     mask_endpoint,
-    stale_position_labels,
+    stale_position_removals,
     subscriptions_of,
 )
 from streamlog.model import shares
@@ -47,7 +47,9 @@ Together with the reserve for other users, this fits into a queue's definition.
 _FIELDS: Final = ("Protocol", "Endpoint", *attributes.SUBSCRIPTION_RULES)
 
 
-def _summary(call: AwsCall, topic: AwsResource, subscription: SnsSubscription) -> dict[str, str]:
+def _subscription_summary(
+    call: AwsCall, topic: AwsResource, subscription: SnsSubscription
+) -> dict[str, str]:
     arn = call.arn(SNS, topic.name)
     destination = {key: subscription.fields[key] for key in ("Protocol", "Endpoint")}
     return {
@@ -81,7 +83,9 @@ def _check_endpoint(topic: AwsResource, protocol: str, endpoint: str) -> None:
         )
 
 
-def check_large_messages(message_bytes: int, subscriptions: Collection[SnsSubscription]) -> None:
+def check_max_message_size_allowed(
+    message_bytes: int, subscriptions: Collection[SnsSubscription]
+) -> None:
     """Raise AwsError unless a topic with these subscriptions may have this MaximumMessageSize."""
     is_unfit = any(each.is_pending for each in subscriptions)
     if message_bytes > TOPIC_MESSAGE_BYTES and (
@@ -121,11 +125,11 @@ def _check_label_space(topic: AwsResource, changed: SnsSubscription, error: str)
         raise AwsError(
             error,
             f"The subscription needs {needed:,} more bytes of the topic's labels, and {room:,} are"
-            f" free{shares.explain_refusal(changed.owner, held)}. Remove subscriptions or shorten policies.",
+            f" free{shares.describe_user_share(changed.owner, held)}. Remove subscriptions or shorten policies.",
         )
 
 
-async def _owned_by_caller(
+async def _assign_to_caller(
     call: AwsCall, topic: AwsResource, subscription: SnsSubscription
 ) -> SnsSubscription:
     """Return the subscription with the caller as its owner, signed with the caller's API key.
@@ -159,7 +163,7 @@ async def _subscribe(call: AwsCall) -> ActionResult:
     requested = attributes.validate_attributes(
         attributes.SUBSCRIPTION_RULES, parameters.text_map("Attributes"), SNS
     )
-    id_ = derived_id(topic.name, protocol, name_in_arn(SQS, endpoint) or endpoint)
+    id_ = deterministic_uuid(topic.name, protocol, name_in_arn(SQS, endpoint) or endpoint)
     address = {"Protocol": protocol, "Endpoint": endpoint}
     new = SnsSubscription(id_, {**address, **requested})
     _check_filter(new)
@@ -173,18 +177,18 @@ async def _subscribe(call: AwsCall) -> ActionResult:
         raise invalid_parameter(
             "Attributes", requested, "Subscription already exists with different attributes"
         )
-    owned = await _owned_by_caller(call, topic, present or new)
+    owned = await _assign_to_caller(call, topic, present or new)
     if owned != present:
         _check_label_space(topic, owned, "SubscriptionLimitExceeded")
         if present is None:
-            check_large_messages(topic_message_bytes(topic), [*every.values(), owned])
+            check_max_message_size_allowed(topic_message_bytes_max(topic), [*every.values(), owned])
             owned = replace(owned, position=await call.store.reader.find_offset(topic))
         fields = {} if present else owned.field_labels(_FIELDS)
         await call.store.alter(
-            topic, {**stale_position_labels(topic), **fields, **_ownership_labels(topic, owned)}
+            topic, {**stale_position_removals(topic), **fields, **_ownership_labels(topic, owned)}
         )
         call.fan_out.mark_changed(topic)
-    return {"SubscriptionArn": _summary(call, topic, owned)["SubscriptionArn"]}
+    return {"SubscriptionArn": _subscription_summary(call, topic, owned)["SubscriptionArn"]}
 
 
 async def _find_subscription(call: AwsCall) -> tuple[AwsResource, SnsSubscription] | None:
@@ -213,7 +217,10 @@ async def _unsubscribe(call: AwsCall) -> ActionResult:
 
 async def _get_attributes(call: AwsCall) -> ActionResult:
     topic, subscription = await _require_subscription(call)
-    attributes = {**_summary(call, topic, subscription), **_attributes_with_defaults(subscription)}
+    attributes = {
+        **_subscription_summary(call, topic, subscription),
+        **_attributes_with_defaults(subscription),
+    }
     attributes["PendingConfirmation"] = str(subscription.is_pending).lower()
     attributes["ConfirmationWasAuthenticated"] = str(not subscription.is_pending).lower()
     if "FilterPolicy" not in attributes:
@@ -235,7 +242,7 @@ async def _set_attributes(call: AwsCall) -> ActionResult:
         **attributes.validate_attributes(attributes.SUBSCRIPTION_RULES, requested, SNS),
     }
     _check_filter(changed := replace(present, fields=fields))
-    owned = await _owned_by_caller(call, topic, changed)  # Any change needs all the permissions.
+    owned = await _assign_to_caller(call, topic, changed)  # Any change needs all the permissions.
     if "RedrivePolicy" in requested:
         changed = owned
         labels = _ownership_labels(topic, owned)
@@ -249,7 +256,11 @@ async def _set_attributes(call: AwsCall) -> ActionResult:
 
 
 def _subscription_page(call: AwsCall, topics: Iterable[AwsResource]) -> ActionResult:
-    every = (_summary(call, t, each) for t in topics for each in subscriptions_of(t).values())
+    every = (
+        _subscription_summary(call, t, each)
+        for t in topics
+        for each in subscriptions_of(t).values()
+    )
     page, token = call.paginate({each["SubscriptionArn"]: each for each in every}, PAGE_SIZE)
     return {"Subscriptions": page, "NextToken": token}
 

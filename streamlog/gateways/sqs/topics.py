@@ -20,12 +20,12 @@ from streamlog.gateways.sqs.resources import (
     TAGS_MAX,
     AwsResource,
     LabelChanges,
+    binding_for_sns_topic,
     is_valid_name,
     name_in_arn,
-    topic_binding,
 )
 from streamlog.gateways.sqs.subscription_labels import subscriptions_of
-from streamlog.gateways.sqs.subscriptions import PAGE_SIZE, check_large_messages
+from streamlog.gateways.sqs.subscriptions import PAGE_SIZE, check_max_message_size_allowed
 
 RETENTION_S: Final = 86_400
 _NAME_RULE_TEXT: Final = (
@@ -66,7 +66,7 @@ async def _create_topic(call: AwsCall) -> ActionResult:
         raise AwsError("InvalidParameter", f"{which} {_NAME_RULE_TEXT}")
     labels = {NAME_LABEL: name, **_attribute_labels(requested), **_validated_tag_labels(call, {})}
     if (topic := await call.store.find(SNS, name)) is None:
-        binding = topic_binding(name)
+        binding = binding_for_sns_topic(name)
         if not await call.store.create(binding, RETENTION_S, {"dead.letter.topic": ""}, labels):
             topic = await call.store.find(SNS, name)
     if topic and any(
@@ -116,7 +116,7 @@ async def _set_topic_attributes(call: AwsCall) -> ActionResult:
     if name == "FifoTopic":
         raise invalid_parameter("AttributeName", name, "The type of a topic can not be changed")
     requested = _validate_attributes(topic.name, {name: call.parameters.text("AttributeValue")})
-    check_large_messages(
+    check_max_message_size_allowed(
         int(requested.get("MaximumMessageSize", 0)), subscriptions_of(topic).values()
     )
     await call.store.alter(

@@ -11,7 +11,7 @@ from uuid import uuid4
 from streamlog.client import Client, ClientError
 from streamlog.gateways.sqs import deduplication
 from streamlog.gateways.sqs.errors import result_or_error
-from streamlog.gateways.sqs.messages import AwsMessage, derived_id, sequence_number
+from streamlog.gateways.sqs.messages import AwsMessage, deterministic_uuid, sequence_number
 from streamlog.gateways.sqs.resources import AwsResource, now_ms
 from streamlog.model.errors import Reason
 
@@ -94,7 +94,7 @@ class ResourceWriter:
             offset = (
                 await self._produce(destination, message, record_id) if earlier is None else earlier
             )
-            id_ = derived_id(
+            id_ = deterministic_uuid(
                 destination.stored_name, 0, offset, message.system["MessageDeduplicationId"]
             )
             return SentAwsMessage(id_, sequence_number(offset), offset)

@@ -61,10 +61,10 @@ class CatalogDraft:
     def __init__(self, stored: CatalogState) -> None:
         self.version = stored.version
         self.topology = Topology(stored.entries())
-        self._entry_shares = SharedLimit(ENTRIES_MAX)
-        self._stored_queue_shares = SharedLimit(STORED_QUEUES_MAX)
+        self._entry_limit = SharedLimit(ENTRIES_MAX)
+        self._stored_queue_limit = SharedLimit(STORED_QUEUES_MAX)
         for each in self.topology.entries.values():
-            self._charge_owner(each)
+            self._add_to_owner_usage(each)
         self._changed_entries: dict[bytes, CatalogEntry] = {}
         self._removed_keys: dict[bytes, None] = {}
 
@@ -154,7 +154,7 @@ class CatalogDraft:
             known = None
         declared = _declared_options(entry)
         if known is not None:
-            _check_equivalent(entry, declared, known)
+            _check_redeclaration_matches(entry, declared, known)
             if isinstance(entry, CatalogQueue) and not entry.ends_when_empty:
                 self._make_list_permanent(known)
             return False
@@ -167,7 +167,7 @@ class CatalogDraft:
                 )
             )
         for each in added:
-            self._check_parents(each)
+            self._check_dependencies(each)
             self._check_limits(each)
         for each in added:
             self._put_entry(each)
@@ -175,7 +175,7 @@ class CatalogDraft:
             self._make_list_permanent(self.topology.queues[entry.vhost, entry.destination])
         return True
 
-    def _check_parents(self, entry: CatalogEntry) -> None:
+    def _check_dependencies(self, entry: CatalogEntry) -> None:
         """Raise StreamlogError unless everything that a new entry depends on exists and is valid."""
         topology = self.topology
         if isinstance(entry, CatalogExchange | CatalogQueue | CatalogBinding | LiveRoute):
@@ -208,27 +208,29 @@ class CatalogDraft:
 
     def _check_limits(self, entry: CatalogEntry) -> None:
         for shares, amount, what in (
-            (self._entry_shares, entry_weight(entry), "exchanges, queues and bindings"),
-            (self._stored_queue_shares, 1 if _is_stored_queue(entry) else 0, "stored queues"),
+            (self._entry_limit, entry_weight(entry), "exchanges, queues and bindings"),
+            (self._stored_queue_limit, 1 if _is_stored_queue(entry) else 0, "stored queues"),
         ):
             if not (isinstance(entry, CatalogMember) or shares.may_take(entry.owner, amount)):
                 why = f"the cluster has reached its limit of {shares.limit:,} {what}"
-                raise StreamlogError(Reason.CATALOG_FULL, why + shares.explain_refusal(entry.owner))
+                raise StreamlogError(
+                    Reason.CATALOG_FULL, why + shares.describe_user_share(entry.owner)
+                )
 
-    def _charge_owner(self, entry: CatalogEntry) -> None:
-        self._entry_shares.take(entry.owner, entry_weight(entry))
+    def _add_to_owner_usage(self, entry: CatalogEntry) -> None:
+        self._entry_limit.take(entry.owner, entry_weight(entry))
         if _is_stored_queue(entry):
-            self._stored_queue_shares.take(entry.owner)
+            self._stored_queue_limit.take(entry.owner)
 
-    def _refund_owner(self, entry: CatalogEntry) -> None:
-        self._entry_shares.release(entry.owner, entry_weight(entry))
+    def _remove_from_owner_usage(self, entry: CatalogEntry) -> None:
+        self._entry_limit.release(entry.owner, entry_weight(entry))
         if _is_stored_queue(entry):
-            self._stored_queue_shares.release(entry.owner)
+            self._stored_queue_limit.release(entry.owner)
 
     def _put_entry(self, entry: CatalogEntry) -> None:
         if replaced := self.topology.put(entry):
-            self._refund_owner(replaced)
-        self._charge_owner(entry)
+            self._remove_from_owner_usage(replaced)
+        self._add_to_owner_usage(entry)
         self._changed_entries[entry_key(entry)] = entry
 
     def _remove_with_dependents(self, first: bytes) -> None:
@@ -238,7 +240,7 @@ class CatalogDraft:
         for key in keys:
             if (entry := topology.remove(key)) is None:
                 continue
-            self._refund_owner(entry)
+            self._remove_from_owner_usage(entry)
             self._changed_entries.pop(key, None)
             self._removed_keys[key] = None
             match entry:
@@ -287,7 +289,7 @@ def _declared_options(entry: CatalogEntry) -> dict[str, object]:
     return {"type": entry.type, **flags, "internal": entry.internal, **arguments}
 
 
-def _check_equivalent(
+def _check_redeclaration_matches(
     entry: CatalogEntry, declared: dict[str, object], known: CatalogEntry
 ) -> None:
     if not isinstance(entry, CatalogExchange | CatalogQueue):

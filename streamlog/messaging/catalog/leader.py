@@ -96,38 +96,40 @@ class CatalogLeader:
     def __init__(self, replica: CatalogReplica, worker: ComputeWorker) -> None:
         self._replica = replica
         self._worker = worker
-        self._now_s = asyncio.get_running_loop().time
-        self._began_s = self._now_s()
-        self._confirmed_s = -LEADERSHIP_CONFIRMED_S
+        self._monotonic_s = asyncio.get_running_loop().time
+        self._term_started_s = self._monotonic_s()
+        self._leadership_confirmed_s = -LEADERSHIP_CONFIRMED_S
         self._followers: dict[int, _Follower] = {}
-        self._full_nodes: set[int] = set()
+        self._full_disk_nodes: set[int] = set()
         """The nodes that have last reported a full disk."""
         self._commands: deque[_PendingCommand] = deque()
         self._recent_changes: dict[int, bytes] = {}
         """The latest serialized changes, each by the catalog version that precedes it."""
-        self._recent_bytes = 0
-        self._changes = ChangeSignal()
+        self._recent_changes_bytes = 0
+        self._change_signal = ChangeSignal()
         self._has_ended = False
 
     def background_tasks(self) -> Sequence[Coroutine[Any, Any, None]]:
         others = [each(self._replica) for each in self._replica.leader_tasks]
         if self._replica.hub:  # A partition of __sessions has no catalog.
             return others
-        return [self._decide_commands(), self._remove_silent_members(), *others]
+        return [self._commit_commands_loop(), self._remove_unresponsive_nodes(), *others]
 
     def end(self, reason: Exception) -> None:
         self._has_ended = True
-        self._changes.notify()
+        self._change_signal.notify()
 
     def on_committed(self, change: pb.Change) -> None:
         """Remember a committed change, and wake the nodes that are polling for it."""
         self._recent_changes[change.previous] = change.SerializeToString()
-        self._recent_bytes += len(self._recent_changes[change.previous])
-        while self._recent_bytes > RECENT_CHANGES_BYTES:
-            self._recent_bytes -= len(self._recent_changes.pop(next(iter(self._recent_changes))))
-        self._changes.notify()
+        self._recent_changes_bytes += len(self._recent_changes[change.previous])
+        while self._recent_changes_bytes > RECENT_CHANGES_BYTES:
+            self._recent_changes_bytes -= len(
+                self._recent_changes.pop(next(iter(self._recent_changes)))
+            )
+        self._change_signal.notify()
 
-    async def serve_follow(self, request: pb.FollowRequest) -> pb.FollowResponse:
+    async def serve_poll(self, request: pb.FollowRequest) -> pb.FollowResponse:
         """Answer a node's poll with the catalog changes that the node does not have yet.
 
         The answer also renews the node's lease, without which the node may not route messages.
@@ -136,18 +138,22 @@ class CatalogLeader:
         version = request.version
         caller = request.caller
         follower = self._get_or_add_follower(caller)
-        follower.last_contact_s = self._now_s()
+        follower.last_contact_s = self._monotonic_s()
         follower.silent_rounds = 0
         follower.node = caller.node
-        (self._full_nodes.add if request.is_disk_full else self._full_nodes.discard)(caller.node)
+        (self._full_disk_nodes.add if request.is_disk_full else self._full_disk_nodes.discard)(
+            caller.node
+        )
         if is_known := version == replica.state.version or version in self._recent_changes:
             follower.version = max(follower.version, version)
-            self._changes.notify()
+            self._change_signal.notify()
         if not replica.state.has_entry(member := CatalogMember(caller.member, caller.node)):
             await self._submit(pb.ACTION_DECLARE, member)
-        if (now_s := self._now_s()) >= self._confirmed_s + LEADERSHIP_CONFIRMED_S or not is_known:
+        if (
+            now_s := self._monotonic_s()
+        ) >= self._leadership_confirmed_s + LEADERSHIP_CONFIRMED_S or not is_known:
             await replica.read(bool)
-            self._confirmed_s = max(self._confirmed_s, now_s)
+            self._leadership_confirmed_s = max(self._leadership_confirmed_s, now_s)
         if request.waits:
             await self._wait_while_leading(lambda: replica.state.version != version, POLL_S)
         if not replica.state.has_entry(member):  # The next leader would not wait for it.
@@ -164,9 +170,9 @@ class CatalogLeader:
 
     def _response_with_disk_status(self) -> pb.FollowResponse:
         """Return a response that lists the nodes with full disks and with free space, if any is full."""
-        if not (full := self._full_nodes):
+        if not (full := self._full_disk_nodes):
             return pb.FollowResponse()
-        since_s = self._now_s() - LEASE_LAPSED_S
+        since_s = self._monotonic_s() - LEASE_LAPSED_S
         heard = {each.node for each in self._followers.values() if each.last_contact_s > since_s}
         return pb.FollowResponse(full_nodes=sorted(full), nodes_with_room=sorted(heard - full))
 
@@ -178,7 +184,7 @@ class CatalogLeader:
         outcome = await self._submit(command.action, entry)
         if isinstance(entry, CatalogMember):  # The node is stopping, and has given up its lease.
             self._followers.pop(entry.member, None)
-            self._changes.notify()
+            self._change_signal.notify()
         elif entry is not None:
             await self._wait_until_applied(outcome.version)
         return outcome
@@ -201,13 +207,15 @@ class CatalogLeader:
             (id_, each.last_contact_s) for id_, each in self._followers.items()
         ]:
             has_applied = partial(self._has_applied, member, version)
-            await self._wait_while_leading(has_applied, heard_s + LEASE_LAPSED_S - self._now_s())
+            await self._wait_while_leading(
+                has_applied, heard_s + LEASE_LAPSED_S - self._monotonic_s()
+            )
 
     def _has_applied(self, member: int, version: int) -> bool:
         return member not in self._followers or self._followers[member].version >= version
 
     def _get_or_add_follower(self, caller: pb.Caller) -> _Follower:
-        follower = self._followers.setdefault(caller.member, _Follower(self._began_s))
+        follower = self._followers.setdefault(caller.member, _Follower(self._term_started_s))
         follower.epoch = max(follower.epoch, caller.epoch)
         return follower
 
@@ -215,7 +223,7 @@ class CatalogLeader:
         self, is_met: Callable[[], object], timeout_s: float | None = None
     ) -> None:
         """Wait for a condition or a timeout. Raises LEADERSHIP_LOST if the term ends first."""
-        await self._changes.wait_until(lambda: self._has_ended or is_met(), timeout_s)
+        await self._change_signal.wait_until(lambda: self._has_ended or is_met(), timeout_s)
         if self._has_ended:
             raise StreamlogError(Reason.LEADERSHIP_LOST, "the messaging catalog has a new leader")
 
@@ -231,26 +239,26 @@ class CatalogLeader:
         if len(self._commands) >= COMMANDS_MAX:
             raise StreamlogError(Reason.OVERLOADED, f"{COMMANDS_MAX:,} declarations are waiting")
         self._commands += (submitted := [_PendingCommand(*each) for each in commands])
-        self._changes.notify()
+        self._change_signal.notify()
         await self._wait_while_leading(lambda: submitted[-1].outcome is not None)
         return [each.outcome for each in submitted if each.outcome is not None]
 
-    async def _decide_commands(self) -> None:
+    async def _commit_commands_loop(self) -> None:
         while True:
             draft = await self._worker.run(partial(CatalogDraft, self._replica.state))
             for each in draft.topology.entries.values():
                 if isinstance(each, CatalogMember):  # The former leader may have given it a lease.
-                    self._followers.setdefault(each.member, _Follower(self._began_s))
-            while await self._decide_batch(draft):
+                    self._followers.setdefault(each.member, _Follower(self._term_started_s))
+            while await self._commit_next_batch(draft):
                 pass
             await asyncio.sleep(LEADERSHIP_CONFIRMED_S)
 
-    async def _decide_batch(self, draft: CatalogDraft) -> bool:
+    async def _commit_next_batch(self, draft: CatalogDraft) -> bool:
         """Apply the waiting commands to the draft, and commit them as one change of the catalog.
 
         Return False if the commit has failed, in which case the draft must be discarded.
         """
-        await self._changes.wait_until(lambda: self._commands)
+        await self._change_signal.wait_until(lambda: self._commands)
         batch = [
             self._commands.popleft() for _ in range(min(len(self._commands), COMMANDS_PER_BATCH))
         ]
@@ -262,7 +270,7 @@ class CatalogLeader:
                 )
             except StreamlogError as refusal:
                 results.append(refusal)
-        change = draft.take_change(self._replica.version_min)
+        change = draft.take_change(self._replica.next_version_min)
         try:
             is_accepted = await self._replica.execute(change)
             failure = (
@@ -275,10 +283,10 @@ class CatalogLeader:
         for each, result in zip(batch, results, strict=True):
             done = pb.Outcome(version=change.version, changed=result is True)
             each.outcome = failure or (result if isinstance(result, StreamlogError) else done)
-        self._changes.notify()
+        self._change_signal.notify()
         return failure is None
 
-    async def _remove_silent_members(self) -> None:
+    async def _remove_unresponsive_nodes(self) -> None:
         while True:
             await asyncio.sleep(POLL_S)
             for member, follower in list(self._followers.items()):
@@ -313,7 +321,7 @@ class CatalogReplica(PartitionCoordinator[CatalogState, pb.Change, pb.Change, Ca
         self.leader_tasks = duties
 
     @property
-    def version_min(self) -> int:
+    def next_version_min(self) -> int:
         """The lowest version that the next catalog change may have.
 
         It is higher than any version that a forced recovery may have lost.
@@ -360,7 +368,7 @@ class CatalogReplicas(CoordinatorSet[CatalogReplica]):
             calls.register(
                 "FollowCatalog",
                 pb.FollowRequest,
-                lambda at, r: on(at).leader_state().serve_follow(r),
+                lambda at, r: on(at).leader_state().serve_poll(r),
             )
             calls.register(
                 "ChangeCatalog", pb.Command, lambda at, r: on(at).leader_state().execute(r)

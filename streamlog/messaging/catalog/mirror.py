@@ -49,11 +49,11 @@ class CatalogMirror:
         self.changes = ChangeSignal()
         self.watchers: list[Callable[[CatalogEntry | None, CatalogEntry | None], None]] = []
         """Callbacks that get the old and the new form of each entry that has changed."""
-        self._now_s = asyncio.get_running_loop().time
+        self._monotonic_s = asyncio.get_running_loop().time
         self._lease_end_s = -inf
-        self.current_since_s = inf
+        self.lease_held_since_s = inf
         """The event loop's time at which the node last got a lease after being without one."""
-        self.full_nodes, self.nodes_with_room = set[int](), set[int]()
+        self.full_nodes, self.nodes_with_disk_space = set[int](), set[int]()
         """The nodes whose disks are full, and those with free space.
 
         Both are empty if no disk is full.
@@ -66,7 +66,7 @@ class CatalogMirror:
     @property
     def is_current(self) -> bool:
         """Whether the node has a lease from the catalog's leader, and so may route messages."""
-        return self._now_s() < self._lease_end_s
+        return self._monotonic_s() < self._lease_end_s
 
     async def wait_until_current(self) -> Topology:
         """Wait until this node has a lease, and return its copy of the catalog.
@@ -116,7 +116,7 @@ class CatalogMirror:
     async def follow_leader(self, topic_id: int) -> None:
         """Poll the leader for changes and renew the lease, until this is cancelled."""
         while True:
-            requested_s = self._now_s()
+            requested_s = self._monotonic_s()
             waits = requested_s + 2 * POLL_S < self._lease_end_s
             request = pb.FollowRequest(caller=self.caller, version=self.version, waits=waits)
             request.is_disk_full = self._disk_space.is_full
@@ -132,9 +132,9 @@ class CatalogMirror:
             for change in response.changes:
                 self._apply_change(change)
             self.full_nodes = {*response.full_nodes}
-            self.nodes_with_room = {*response.nodes_with_room}
+            self.nodes_with_disk_space = {*response.nodes_with_room}
             if not self.is_current:
-                self.current_since_s = self._now_s()
+                self.lease_held_since_s = self._monotonic_s()
             self._lease_end_s = requested_s + LEASE_S
             self.changes.notify()
 

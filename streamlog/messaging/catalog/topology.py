@@ -58,7 +58,7 @@ class Topology:
         """The compiled selector or filter of each binding that has one."""
         self.live_indexes: dict[str, LiveRouteIndex] = {}
         """The live routes of each virtual host that has any."""
-        self._children: dict[_Parent, dict[bytes, None]] = {}
+        self._dependents_by_parent: dict[_Parent, dict[bytes, None]] = {}
         for each in in_dependency_order(entries):
             self.put(each)
 
@@ -102,7 +102,7 @@ class Topology:
 
         The parent is named by a tuple such as `("vhost", name)`, as `_parents` returns it.
         """
-        return list(self._children.get(parent, ()))
+        return list(self._dependents_by_parent.get(parent, ()))
 
     def put(self, entry: CatalogEntry) -> CatalogEntry | None:
         """Add a catalog entry, and return the entry with the same key that it replaces, if any.
@@ -112,7 +112,7 @@ class Topology:
         replaced = self.remove(key := entry_key(entry))
         self.entries[key] = entry
         for parent in _parents(entry):
-            self._children.setdefault(parent, {})[key] = None
+            self._dependents_by_parent.setdefault(parent, {})[key] = None
         match entry:
             case CatalogVirtualHost():
                 self.vhosts[entry.name] = None
@@ -138,9 +138,9 @@ class Topology:
         if (entry := self.entries.pop(key, None)) is None:
             return None
         for parent in _parents(entry):
-            del self._children[parent][key]
-            if not self._children[parent]:
-                del self._children[parent]
+            del self._dependents_by_parent[parent][key]
+            if not self._dependents_by_parent[parent]:
+                del self._dependents_by_parent[parent]
         match entry:
             case CatalogVirtualHost():
                 del self.vhosts[entry.name]
@@ -151,7 +151,7 @@ class Topology:
             case CatalogBinding():
                 self.matchers[entry.source_key].remove(entry)
                 self.binding_filters.pop(entry, None)
-                if ("source", entry.vhost, entry.source) not in self._children:
+                if ("source", entry.vhost, entry.source) not in self._dependents_by_parent:
                     del self.matchers[entry.source_key]
             case LiveRoute():
                 self.live_indexes[entry.vhost].remove(entry)

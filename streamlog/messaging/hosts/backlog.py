@@ -78,11 +78,11 @@ class QueueBacklog:
         self._length_max = inf if options.max_length is None else options.max_length
         self._bytes_max = inf if options.max_length_bytes is None else options.max_length_bytes
         self._ttl_ms = inf if options.message_ttl_ms is None else options.message_ttl_ms
-        self.is_limited = min(self._length_max, self._bytes_max) < inf
-        self._drops_head = self.is_limited and options.overflow == "drop-head"
+        self.has_length_limit = min(self._length_max, self._bytes_max) < inf
+        self._drops_head = self.has_length_limit and options.overflow == "drop-head"
         self._ready_bytes = self._ready_count = 0
         """The size and the number of the ready messages. They are tracked only if the size is limited."""
-        self._admission_lock = asyncio.Lock()
+        self._length_limit_lock = asyncio.Lock()
         self.confirmed_settlements = ConfirmedSettlements(store)
         self.to_forward: list[tuple[bytes, str]] = []
         """The receipt of each message that waits to be dead-lettered or forwarded, and the reason."""
@@ -96,7 +96,7 @@ class QueueBacklog:
 
     async def measure_usage(self) -> None:
         """Find out how many messages and bytes count against the queue's length limits."""
-        if self.is_limited:
+        if self.has_length_limit:
             await self.store.catch_up()
         await self._recount_ready_bytes()
 
@@ -107,7 +107,7 @@ class QueueBacklog:
         worker of the native queue.
         """
         if self._bytes_max < inf and self._ready_count != self.store.ready_count:
-            async with self._admission_lock:
+            async with self._length_limit_lock:
                 if self._ready_count != (ready := self.store.ready_count):
                     self._ready_bytes = await self.store.ready_bytes()
                     self._ready_count = ready
@@ -122,7 +122,7 @@ class QueueBacklog:
         now_ms = self._clock.wall_ms()
         for each in records:
             each.timestamp_delta_ms = now_ms
-        if not self.is_limited:
+        if not self.has_length_limit:
             await self.store.append(records, batch)
             return pb.CarryResponse(messages=len(records))
         # The wait is bounded, because the queue's own dead letters may be among these records.
@@ -131,8 +131,8 @@ class QueueBacklog:
             if len(self.to_forward) + max(0, excess) < OVERFLOW_MAX:
                 break
             await asyncio.sleep(OVERFLOW_POLL_MS / 1_000)
-        async with self._admission_lock:
-            count = self._count_admissible(records)
+        async with self._length_limit_lock:
+            count = self._count_records_that_fit(records)
             joined = set(batch.joined)
             if batch.transactional_id and count < len(records):
                 count = 0
@@ -152,7 +152,7 @@ class QueueBacklog:
         full = StreamlogError(Reason.QUEUE_FULL, why, retry_after_ms=retry_after_ms)
         return pb.CarryResponse(messages=count, refusal=to_proto(full))
 
-    def _count_admissible(self, records: Sequence[Record]) -> int:
+    def _count_records_that_fit(self, records: Sequence[Record]) -> int:
         if self._drops_head:
             return len(records)
         sizes = accumulate(len(each.value) for each in records)
@@ -353,7 +353,7 @@ class QueueBacklog:
                 await self._forward_batch()
                 self.forwarding_problem = ""
             except StreamlogError as error:
-                self._set_problem(error)
+                self._set_forwarding_problem(error)
                 await asyncio.sleep(RETRY_MS / 1_000)
             self._wake()
 
@@ -367,11 +367,13 @@ class QueueBacklog:
                 letters[receipt] = self.confirmed_settlements.dead_letter_record(taken), reason
                 if (room := room - letters[receipt][0].ByteSize()) <= 0:
                     break
-        await self._forwarder.forward(self._queue, list(letters.values()), self._set_problem)
+        await self._forwarder.forward(
+            self._queue, list(letters.values()), self._set_forwarding_problem
+        )
         self.store.settle(list(letters), DISPOSITION_ACK)
         gone = [receipt for receipt, _ in self.to_forward[:count]]
         self.confirmed_settlements.confirm(gone, lost=gone - letters.keys())
         del self.to_forward[:count]
 
-    def _set_problem(self, error: StreamlogError) -> None:
+    def _set_forwarding_problem(self, error: StreamlogError) -> None:
         self.forwarding_problem = error.message

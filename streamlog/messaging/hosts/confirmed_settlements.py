@@ -24,7 +24,7 @@ class ConfirmedSettlements:
 
     def __init__(self, store: MessageStore) -> None:
         self._store = store
-        self._unanswered: dict[bytes, tuple[LinkAttachment | None, bytes]] = {}
+        self._awaiting_confirmation: dict[bytes, tuple[LinkAttachment | None, bytes]] = {}
         """The link that sent each settlement, and the headers for its dead letter, by receipt."""
 
     def accept_update(self, sender: LinkAttachment, update: pb.Update) -> None:
@@ -38,7 +38,7 @@ class ConfirmedSettlements:
         for each in update.verdicts:
             if each.outcome and self._store.is_taken(each.receipt):
                 getattr(update, each.outcome).append(each.receipt)
-                self._unanswered[each.receipt] = sender, each.headers
+                self._awaiting_confirmation[each.receipt] = sender, each.headers
             elif each.outcome:
                 sender.unsettled_receipts.pop(each.receipt, None)
                 lost.append(each.receipt)
@@ -48,13 +48,13 @@ class ConfirmedSettlements:
 
     def set_dead_letter_headers(self, receipts: Iterable[bytes], headers: Table) -> None:
         """Add headers to the dead letters of messages that the host itself is about to reject."""
-        self._unanswered |= dict.fromkeys(
+        self._awaiting_confirmation |= dict.fromkeys(
             receipts, (None, Envelope(headers=headers).serialize_record(b""))
         )
 
     def dead_letter_record(self, taken: TakenMessage) -> Record:
         """Return a message's record, with the headers that its consumer added when it rejected it."""
-        if not (headers := self._unanswered.get(taken.receipt, (None, b""))[1]):
+        if not (headers := self._awaiting_confirmation.get(taken.receipt, (None, b""))[1]):
             return taken.record
         added_headers = Envelope.from_record(Record.FromString(headers)).headers or {}
         message = with_rejection_headers(Envelope.from_record(taken.record), added_headers)
@@ -67,8 +67,8 @@ class ConfirmedSettlements:
         """
         responses: dict[LinkAttachment, pb.CarryResponse] = {}
         for receipt in receipts:
-            if receipt in self._unanswered and not self._store.is_taken(receipt):
-                if (to := self._unanswered.pop(receipt)[0]) is None:
+            if receipt in self._awaiting_confirmation and not self._store.is_taken(receipt):
+                if (to := self._awaiting_confirmation.pop(receipt)[0]) is None:
                     continue
                 response = responses.setdefault(to, pb.CarryResponse(link=to.link))
                 (response.lost if receipt in lost else response.committed).append(receipt)

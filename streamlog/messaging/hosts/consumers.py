@@ -72,9 +72,9 @@ class HostedConsumers:
     """The consumers of one queue, on all nodes."""
 
     def __init__(self, *, single_active: bool, yields_to_priority: bool = False) -> None:
-        self._single_active = single_active
-        self._yields_to_priority = single_active and yields_to_priority
-        self._highest_priority: HostedConsumer | None = None
+        self._is_single_active_consumer = single_active
+        self._priority_preempts_active = single_active and yields_to_priority
+        self._highest_priority_consumer: HostedConsumer | None = None
         """The first consumer of the highest priority, or None if that must be worked out again."""
         self.all: dict[HostedConsumer, None] = {}
         self._ready_by_priority: dict[int, dict[HostedConsumer, None]] = {}
@@ -100,18 +100,18 @@ class HostedConsumers:
         consumer.has_positions = registration.has_positions
         if (
             registration.was_active
-            and self._single_active
+            and self._is_single_active_consumer
             and not any(c.messages for c in self.all)
         ):
             self.all = {consumer: None, **self.all}
         self.all[consumer] = None
-        self._highest_priority = None
+        self._highest_priority_consumer = None
         return True
 
     def remove(self, consumer: HostedConsumer) -> None:
         """Remove a consumer. Its unsettled messages are not requeued, so its node may yet settle them."""
         consumer.messages_max = 0
-        self._highest_priority = None
+        self._highest_priority_consumer = None
         self.update_readiness(consumer)
         del self.all[consumer], consumer.attachment.consumers[consumer.id]
 
@@ -144,18 +144,18 @@ class HostedConsumers:
 
     def next_in_turn(self, count: int) -> list[HostedConsumer]:
         """Return up to `count` consumers whose turn it is."""
-        if self._yields_to_priority and self.all:
+        if self._priority_preempts_active and self.all:
             active = next(iter(self.all))
-            self._highest_priority = self._highest_priority or max(
+            self._highest_priority_consumer = self._highest_priority_consumer or max(
                 self.all, key=attrgetter("priority")
             )
-            if self._highest_priority is not active:
+            if self._highest_priority_consumer is not active:
                 if (
                     active.attachment.unsettled_receipts
                 ):  # The next one must not overtake these messages.
                     return []
-                self.all = {self._highest_priority: None, **self.all}
-        if self._single_active:
+                self.all = {self._highest_priority_consumer: None, **self.all}
+        if self._is_single_active_consumer:
             return [each for each in islice(self.all, 1) if each.credit]
         return (
             list(islice(self._ready_by_priority[max(self._ready_by_priority)], count))

@@ -30,28 +30,28 @@ class EmptyStore(MessageStore):
         self._coordinator = coordinator
         self._view = view
         self._wake = wake
-        self._replaced: asyncio.Event | None = None
+        self._replaced_event: asyncio.Event | None = None
         """An event that is set when this store is closed.
 
         It exists once a publish waits for the next store.
         """
-        self._leading = coordinator.leader_state()
-        self._leading.on_end[wake] = None
+        self._leader_state = coordinator.leader_state()
+        self._leader_state.end_callbacks[wake] = None
 
     @property
     def has_ended(self) -> bool:
-        return not self._leading.is_current
+        return not self._leader_state.is_current
 
     @property
     def is_outdated(self) -> bool:
         exists = self._name in self._coordinator.state or self._view.topic(self._name)
-        return bool(exists or self._replaced)
+        return bool(exists or self._replaced_event)
 
     async def wait_until_replaced(self) -> None:
         """Make the queue's host create the topic, and wait until a real store has replaced this one."""
-        self._replaced = self._replaced or asyncio.Event()
+        self._replaced_event = self._replaced_event or asyncio.Event()
         self._wake()
-        await self._replaced.wait()
+        await self._replaced_event.wait()
 
     async def catch_up(self) -> None:
         try:
@@ -67,7 +67,7 @@ class EmptyStore(MessageStore):
             await self.catch_up()
 
     def close(self) -> None:
-        self._leading.on_end.pop(self._wake, None)
+        self._leader_state.end_callbacks.pop(self._wake, None)
         self._wake = lambda: None
-        if self._replaced:
-            self._replaced.set()
+        if self._replaced_event:
+            self._replaced_event.set()

@@ -74,7 +74,7 @@ class DeletionFences:
             )
             self.check_unfenced(current())
 
-    async def lift(self, queue: CatalogQueue) -> None:
+    async def remove_fence(self, queue: CatalogQueue) -> None:
         """Cancel a queue's pending deletion, by removing the fence token from its catalog entry."""
         await self._mirror.execute(ACTION_FENCE, queue._replace(fence=0))
 
@@ -85,7 +85,9 @@ class DeletionFences:
         Return 0 without a fence for a transient queue, which never gets another host, or if the cluster
         version is too old.
         """
-        is_supported = queue.ends_when_empty or self._view.has_version(VERSION_WITH_QUEUE_FENCES)
+        is_supported = queue.ends_when_empty or self._view.has_cluster_version(
+            VERSION_WITH_QUEUE_FENCES
+        )
         if queue.node or not is_supported:
             return 0
         fence = self._random.getrandbits(63) + 1

@@ -91,18 +91,20 @@ class QueueHost:
         )
         self.groups: MessageGroups | None = None
         self._sessions: MessageSessions | None = None
-        self.attachments: dict[LinkAttachment, None] = {}
+        self.attached_links: dict[LinkAttachment, None] = {}
         self.tasks = TaskOwner(log_failure)
         self._pending_requests: list[Callable[[], Awaitable[None]]] = []
-        self._is_store_open = self._is_running = self._is_woken = self.is_sealed = False
+        self._is_store_open = self._is_running = self._has_pending_wakeup = (
+            self.is_being_deleted
+        ) = False
         self.has_ended = False
         self._publishes_in_flight = 0
-        self._fence = 0
+        self._deletion_fence = 0
         """The deletion fence that this host has put on the queue, or 0."""
         self._timer: asyncio.TimerHandle | None = None
-        self._timer_ms = self._waiting_since_ms = inf
+        self._timer_due_ms = self._waiting_since_ms = inf
         self.lifetime = QueueLifetime(queue, node.clock)
-        self._is_measured = False
+        self._is_backlog_measured = False
         self.wake()
 
     @property
@@ -134,7 +136,7 @@ class QueueHost:
                 )
                 return
             case "attach":
-                self.attachments[attachment] = None
+                self.attached_links[attachment] = None
                 self._pending_requests.append(partial(self._attach_link, attachment, request))
             case "update":
                 self._pending_requests.append(
@@ -154,7 +156,7 @@ class QueueHost:
 
     def wake(self) -> None:
         """Make sure that the host's task runs and checks for work."""
-        self._is_woken = True
+        self._has_pending_wakeup = True
         if not (self._is_running or self.has_ended):
             self._is_running = True
             self.tasks.start(self._run(), "host of a queue")
@@ -167,7 +169,7 @@ class QueueHost:
         if self.has_ended:
             return
         self.has_ended = True
-        for each in self.attachments:
+        for each in self.attached_links:
             each.send(pb.CarryResponse(link=each.link, error=to_proto(error)))
         if self._timer is not None:
             self._timer.cancel()
@@ -185,15 +187,15 @@ class QueueHost:
             self._backlog.close()
 
     async def _run(self) -> None:
-        while self._is_woken and not self.has_ended:
-            self._is_woken = False
+        while self._has_pending_wakeup and not self.has_ended:
+            self._has_pending_wakeup = False
             try:
                 await self._run_round()
             except StreamlogError as error:
                 if self.needs_store or self._backlog.store.has_ended:
                     self.end(error if self.needs_store else leader_unavailable_error(error.message))
                     return
-                self._is_woken = True
+                self._has_pending_wakeup = True
                 await asyncio.sleep(RETRY_MS / 1_000)
         self._is_running = False
 
@@ -202,18 +204,18 @@ class QueueHost:
         if self.needs_store:
             await self._open_store()
         self._check_still_host()
-        await self._reconcile_fence()
-        if not (self._is_measured or self._backlog.store.is_recovering):
+        await self._reconcile_deletion_fence()
+        if not (self._is_backlog_measured or self._backlog.store.is_recovering):
             await self._backlog.measure_usage()
-            self._is_measured = True
+            self._is_backlog_measured = True
         for _ in range(len(self._pending_requests)):
             await self._pending_requests[0]()  # After an error, the next turn repeats it.
             self._pending_requests.pop(0)
-        if self._is_measured and not self.is_sealed:
+        if self._is_backlog_measured and not self.is_being_deleted:
             await self._deliver()
             if (next_ms := await self._backlog.remove_excess_and_expired()) < inf:
                 self._wake_at(self._clock.monotonic_ms() + next_ms - self._clock.wall_ms())
-            await self._end_if_unused()
+            await self._delete_if_unused()
             if self.queue.ends_when_empty:
                 about = self._backlog.store, self._services.fences, len(self.consumers.all)
                 self._wake_at(await self.lifetime.delete_list_if_idle(self.queue, *about))
@@ -232,10 +234,10 @@ class QueueHost:
         if former:
             former.close()
             store.is_inherited |= former.store.is_inherited
-            self._is_measured = False
-            for each in self.attachments:
+            self._is_backlog_measured = False
+            for each in self.attached_links:
                 if each.consumers:
-                    self._add_recipient(each)
+                    self._record_recipient_node(each)
 
     def _check_still_host(self) -> None:
         if self._backlog.store.has_ended:
@@ -244,14 +246,14 @@ class QueueHost:
 
     def _wake_at(self, time_ms: float) -> None:
         def ring() -> None:
-            self._timer_ms = inf
+            self._timer_due_ms = inf
             self.wake()
 
-        if time_ms < self._timer_ms:
+        if time_ms < self._timer_due_ms:
             if self._timer is not None:
                 self._timer.cancel()
             left_ms = min(max(1, time_ms - self._clock.monotonic_ms()), TIMER_MS_MAX)
-            self._timer_ms = time_ms
+            self._timer_due_ms = time_ms
             self._timer = asyncio.get_running_loop().call_later(left_ms / 1_000, ring)
 
     # Deliveries.
@@ -282,7 +284,7 @@ class QueueHost:
         is_waiting = bool(self.consumers.next_in_turn(1))
         self._waiting_since_ms = min(self._waiting_since_ms, now_ms) if is_waiting else inf
 
-    async def _return_parked(self) -> None:
+    async def _requeue_parked_messages(self) -> None:
         """Requeue the messages that were set aside for busy consumers of message groups.
 
         Otherwise they could overtake earlier messages that are being requeued.
@@ -293,7 +295,7 @@ class QueueHost:
 
     # Links.
 
-    def _add_recipient(self, attachment: LinkAttachment) -> None:
+    def _record_recipient_node(self, attachment: LinkAttachment) -> None:
         """Record that a link's node may have unsettled messages of this queue.
 
         After a failover, the next host waits for that node to report them.
@@ -302,7 +304,7 @@ class QueueHost:
             recipients.add(attachment.member, attachment.link)
 
     def _add_consumer(self, attachment: LinkAttachment, registration: pb.Consumer) -> bool:
-        self._add_recipient(attachment)
+        self._record_recipient_node(attachment)
         is_added = self.consumers.add(attachment, registration)
         if is_added and (registration.keeps_groups or registration.buckets):
             self.groups = self.groups or MessageGroups()
@@ -315,9 +317,9 @@ class QueueHost:
         store = self._backlog.store
         attachment.unsettled_receipts = dict.fromkeys(attach.held)
         if attach.held:
-            self._add_recipient(attachment)
+            self._record_recipient_node(attachment)
         # This host may not know yet that the node's earlier link has broken.
-        for earlier in list(self.attachments):
+        for earlier in list(self.attached_links):
             if earlier.member == attachment.member and earlier.link < attachment.link:
                 earlier.unsettled_receipts = {
                     r: None
@@ -337,7 +339,7 @@ class QueueHost:
         if self._sessions:
             self._sessions.detach(attachment)
         if attachment.consumers or attachment.unsettled_receipts:
-            await self._return_parked()
+            await self._requeue_parked_messages()
         for consumer in list(attachment.consumers.values()):
             self.consumers.remove(consumer)
             self.lifetime.on_consumer_lost()
@@ -346,18 +348,18 @@ class QueueHost:
         attachment.unsettled_receipts = {}
         if recipients := self._backlog.store.recipients:
             recipients.remove(attachment.member, attachment.link)
-        self.attachments.pop(attachment, None)
+        self.attached_links.pop(attachment, None)
 
     async def _apply_update(self, attachment: LinkAttachment, update: pb.Update) -> None:
         """Apply a link's cancellations, credit and settlements."""
-        if attachment not in self.attachments:
+        if attachment not in self.attached_links:
             return
         if update.verdicts:
             self._backlog.confirmed_settlements.accept_update(attachment, update)
         if self.groups and (
             update.cancelled or update.requeued or update.returned or update.unseen
         ):
-            await self._return_parked()
+            await self._requeue_parked_messages()
         for consumer in filter(None, map(attachment.consumers.get, update.cancelled)):
             self.consumers.remove(consumer)
             self.lifetime.mark_used()
@@ -415,7 +417,7 @@ class QueueHost:
         request: pb.CarryRequest,
     ) -> None:
         """Run the handler of a request, and reply with its response or its error."""
-        if self.has_ended or attachment not in self.attachments:
+        if self.has_ended or attachment not in self.attached_links:
             return
         try:
             self._check_still_host()
@@ -428,9 +430,13 @@ class QueueHost:
     def _reply(
         self, to: LinkAttachment, request: pb.CarryRequest, response: pb.CarryResponse
     ) -> None:
-        response.link, response.call, response.is_sealed = to.link, request.call, self.is_sealed
+        response.link, response.call, response.is_sealed = (
+            to.link,
+            request.call,
+            self.is_being_deleted,
+        )
         response.consumers = len(self.consumers.all)
-        response.fence = self._fence
+        response.fence = self._deletion_fence
         to.send(response)
 
     def _check_usable(self, *, needs_counts: bool) -> None:
@@ -439,10 +445,10 @@ class QueueHost:
         With `needs_counts`, also raise it while the number of messages is still unknown after a
         failover.
         """
-        if self.is_sealed:
+        if self.is_being_deleted:
             raise leader_unavailable_error(f"queue {self.queue.name!r} is being deleted")
         self._services.fences.check_unfenced(self.queue)
-        if needs_counts and not self._is_measured:
+        if needs_counts and not self._is_backlog_measured:
             raise leader_unavailable_error(
                 f"queue {self.queue.name!r} waits for its consumers after a failover"
             )
@@ -455,7 +461,7 @@ class QueueHost:
             await store.wait_until_replaced()
         # After a failover, the counts may be waiting for this very transaction.
         is_urgent = request.publish.transactional_id and self._options.overflow == "drop-head"
-        self._check_usable(needs_counts=self._backlog.is_limited and not is_urgent)
+        self._check_usable(needs_counts=self._backlog.has_length_limit and not is_urgent)
         self._publishes_in_flight += 1
         try:
             response = await self._backlog.publish(request.publish)
@@ -477,7 +483,7 @@ class QueueHost:
 
     async def _handle_session_call(self, to: LinkAttachment, request: pb.CarryRequest) -> None:
         is_listing = request.session.HasField("list_from")
-        self._check_sessions(are_wanted=True)
+        self._check_session_mode(are_wanted=True)
         self._check_usable(needs_counts=is_listing)
         if is_listing:
             await self._backlog.store.catch_up()
@@ -487,7 +493,7 @@ class QueueHost:
             to, request.session, partial(self._reply_when_committed, to, request)
         )
 
-    def _check_sessions(self, *, are_wanted: bool) -> None:
+    def _check_session_mode(self, *, are_wanted: bool) -> None:
         if are_wanted and not self._sessions:
             raise self._queue_error(Reason.INVALID_REQUEST, "has no sessions; receive without one")
         if self._sessions and not are_wanted:
@@ -506,7 +512,7 @@ class QueueHost:
         store = self._backlog.store
         response = pb.CarryResponse()
         if request.query == pb.QUERY_FLUSH:
-            await self._end_if_unused()
+            await self._delete_if_unused()
             self._reply_when_committed(to, request, response)
             return None
         if request.HasField("verify"):
@@ -520,21 +526,21 @@ class QueueHost:
         await self._deliver()
         await backlog.remove_excess_and_expired()
         if request.query == pb.QUERY_PURGE or request.HasField("seal"):
-            await self._return_parked()
+            await self._requeue_parked_messages()
         if request.query == pb.QUERY_PURGE:
             self.lifetime.mark_used()
             self._reply_when_committed(to, request, pb.CarryResponse(messages=backlog.purge()))
             return None
         if request.HasField("seal"):
-            await self._seal_if_allowed(request.seal)
+            await self._begin_deletion_if_allowed(request.seal)
         elif request.HasField("consume"):
-            self._check_sessions(are_wanted=bool(request.consume.session_token))
+            self._check_session_mode(are_wanted=bool(request.consume.session_token))
             if not self._add_consumer(to, request.consume):
                 raise self._queue_error(Reason.RESOURCE_RESERVED, "in exclusive use")
             self.lifetime.was_consumed = True
         elif request.query == pb.QUERY_GET or request.take:
-            self._check_sessions(are_wanted=False)
-            self._add_recipient(to)
+            self._check_session_mode(are_wanted=False)
+            self._record_recipient_node(to)
             add_deliveries(
                 to, response, 0, await backlog.take(request.take or 1, self._clock.wall_ms())
             )
@@ -563,58 +569,58 @@ class QueueHost:
 
     def drop_slow_subscription(self) -> None:
         """Delete the queue of a subscriber that is too slow, which cancels its consumers."""
-        if not self.is_sealed:
+        if not self.is_being_deleted:
             self._services.forwarder.counters["dropped"] += self.ready_count
-            self._seal()
+            self._begin_deletion()
 
-    async def _end_if_unused(self) -> None:
-        if self.consumers.all or self.is_sealed:
+    async def _delete_if_unused(self) -> None:
+        if self.consumers.all or self.is_being_deleted:
             return
         if not self.queue.queue_id:
             # A queue without a catalog entry is hosted only while it has links.
-            if not self.attachments or (self.queue.node and self.lifetime.was_consumed):
+            if not self.attached_links or (self.queue.node and self.lifetime.was_consumed):
                 self.end(self._queue_error(Reason.UNKNOWN_QUEUE, "has ended"))
             return
         if (end_ms := self.lifetime.deletion_time_ms(self.queue)) <= self._clock.monotonic_ms():
-            self._seal(await self._services.fences.place(self.queue, self._backlog.store))
+            self._begin_deletion(await self._services.fences.place(self.queue, self._backlog.store))
         else:
             self._wake_at(end_ms)
 
-    async def _seal_if_allowed(self, seal: pb.Seal) -> None:
+    async def _begin_deletion_if_allowed(self, seal: pb.Seal) -> None:
         """Stop serving the queue and begin its deletion, if it meets `if_unused` and `if_empty`."""
         fence = 0
         if seal.if_unused or seal.if_empty:
             self._check_deletion_conditions(seal)
             fence = await self._services.fences.place(self.queue, self._backlog.store)
             self._check_deletion_conditions(seal)
-        self._seal(fence)
+        self._begin_deletion(fence)
 
     def _check_deletion_conditions(self, seal: pb.Seal) -> None:
         if seal.if_unused and self.consumers.all:
             raise self._queue_error(Reason.DECLARATION_CONFLICT, "in use")
         if seal.if_empty and (self._backlog.store.ready_count or self._publishes_in_flight):
             raise self._queue_error(Reason.DECLARATION_CONFLICT, "not empty")
-        if seal.if_unused and self.lifetime.may_await_consumers(self._backlog.store):
+        if seal.if_unused and self.lifetime.is_in_reconnect_grace(self._backlog.store):
             raise leader_unavailable_error(
                 f"queue {self.queue.name!r} waits for its consumers after a failure"
             )
 
-    def _seal(self, fence: int = 0) -> None:
+    def _begin_deletion(self, fence: int = 0) -> None:
         """Stop serving the queue, and have it deleted from the catalog."""
-        self.is_sealed = True
-        self._fence = fence
+        self.is_being_deleted = True
+        self._deletion_fence = fence
         self._services.delete_in_background(self.queue, fence)
 
-    async def _reconcile_fence(self) -> None:
+    async def _reconcile_deletion_fence(self) -> None:
         """Resume serving the queue if the deletion that this host began has been cancelled.
 
         Also cancel a deletion that another host has begun, by removing its fence from the catalog.
         """
-        if self._fence and self._fence != self.queue.fence:
-            self.is_sealed = False
-            self._fence = 0
-        if self.queue.fence and not self.is_sealed:
-            await self._services.fences.lift(self.queue)
+        if self._deletion_fence and self._deletion_fence != self.queue.fence:
+            self.is_being_deleted = False
+            self._deletion_fence = 0
+        if self.queue.fence and not self.is_being_deleted:
+            await self._services.fences.remove_fence(self.queue)
 
     def _queue_error(self, reason: Reason, why: str) -> StreamlogError:
         queue = self.queue

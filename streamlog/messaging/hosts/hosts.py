@@ -69,12 +69,12 @@ class QueueHosts:
         """The queues of this node's consumers of direct replies, which the catalog does not have."""
         self.memory = SharedLimit(NODE_BYTES_MAX)
         self._stored_entries: dict[str, CatalogQueue | DeletedQueueStorage] = {}
-        self._unlocated: dict[str, None] = {}
+        self._names_to_locate: dict[str, None] = {}
         """The names in `_stored_entries` whose coordinators have not been looked up yet."""
-        self._unhosted: dict[PartitionId, dict[str, None]] = {}
+        self._names_to_start: dict[PartitionId, dict[str, None]] = {}
         """The names in `_stored_entries` that may need a host or a deletion, by coordinator partition."""
-        self._deleting: dict[str, None] = {}
-        self._changes = ChangeSignal()
+        self._names_being_deleted: dict[str, None] = {}
+        self._change_signal = ChangeSignal()
         self._tasks = TaskOwner(log_failure)
         mirror.watchers.append(self._on_catalog_change)
 
@@ -181,7 +181,7 @@ class QueueHosts:
         ):
             del self._stored_entries[old.stored_name]
             self.failures.pop(old.stored_name, None)
-            for names in self._unhosted.values():
+            for names in self._names_to_start.values():
                 names.pop(old.stored_name, None)
         if isinstance(old, CatalogQueue) and (host := self.running.get(old.stored_name)):
             if isinstance(new, CatalogQueue) and new.queue_id == host.queue.queue_id:
@@ -196,9 +196,9 @@ class QueueHosts:
     def _schedule_check(self, name: str, *, at_once: bool = False) -> None:
         """Have `run` check whether this node must start a queue's host, or delete the queue's storage."""
         if name in self._stored_entries:
-            self._unlocated[name] = None
+            self._names_to_locate[name] = None
         if at_once:
-            self._changes.notify()
+            self._change_signal.notify()
 
     async def run(self) -> None:
         """Keep starting hosts for the queues that this node coordinates, until cancelled.
@@ -206,16 +206,18 @@ class QueueHosts:
         The loop also deletes the topics and native queues that deleted queues have left behind.
         """
         while True:
-            await self._changes.wait_until(lambda: self._unlocated, POLL_S)
+            await self._change_signal.wait_until(lambda: self._names_to_locate, POLL_S)
             try:
-                for name in list(self._unlocated):
+                for name in list(self._names_to_locate):
                     partition = await self._storage.coordinator_partition(name)
-                    self._unhosted.setdefault(partition, {})[name] = self._unlocated.pop(name)
+                    self._names_to_start.setdefault(partition, {})[name] = (
+                        self._names_to_locate.pop(name)
+                    )
             except StreamlogError:
                 await asyncio.sleep(POLL_S)
-            for partition, names in self._unhosted.items() if self._mirror.is_current else ():
+            for partition, names in self._names_to_start.items() if self._mirror.is_current else ():
                 if names and self._storage.leading_coordinator(partition):
-                    self._start_next_batch(names)
+                    self._start_hosts_or_deletions(names)
             self._wake_hosts_of_new_topics()
 
     def _wake_hosts_of_new_topics(self) -> None:
@@ -225,26 +227,26 @@ class QueueHosts:
             if (host := self.running.get(name)) and host.needs_store:
                 host.wake()
 
-    def _start_next_batch(self, names: dict[str, None]) -> None:
+    def _start_hosts_or_deletions(self, names: dict[str, None]) -> None:
         """Take up to STARTS_MAX queue names, and start each one's host or the deletion of its storage."""
         for name in list(islice(names, STARTS_MAX)):
             del names[name]
             entry = self._stored_entries.get(name)
             host = self.running.get(name)
-            if name in self._deleting or (host and not host.queue.node):
+            if name in self._names_being_deleted or (host and not host.queue.node):
                 continue  # The name returns when that work ends.
             if isinstance(entry, CatalogQueue):
                 self.get_or_start(entry)
-            elif entry is not None and len(self._deleting) >= DELETIONS_MAX:
+            elif entry is not None and len(self._names_being_deleted) >= DELETIONS_MAX:
                 names[name] = None
             elif entry is not None:
-                self._deleting[name] = None
+                self._names_being_deleted[name] = None
                 self._tasks.start(self._delete_storage(entry), "delete a queue's topic")
 
     async def _delete_storage(self, leftover: DeletedQueueStorage) -> None:
         with suppress(StreamlogError):
             await self._storage.delete(leftover)
-        del self._deleting[leftover.stored_name]
+        del self._names_being_deleted[leftover.stored_name]
         self._schedule_check(leftover.stored_name)
 
 

@@ -38,7 +38,7 @@ class QueueLifetime:
         self.mark_used()
         self._kept_until_ms = self._last_used_ms + RECONNECT_GRACE_MS
 
-    def may_await_consumers(self, store: MessageStore) -> bool:
+    def is_in_reconnect_grace(self, store: MessageStore) -> bool:
         """Return whether a consumer may still reconnect after a failure."""
         inherited_until_ms = self._started_ms + (RECONNECT_GRACE_MS if store.is_inherited else 0)
         return self._now_ms() < max(self._kept_until_ms, inherited_until_ms)

@@ -37,7 +37,7 @@ class TrimRateLimiter:
     """Limits how often one node trims a queue's topic when the trim frees only a few bytes."""
 
     def __init__(self) -> None:
-        self._times_s: deque[float] = deque(maxlen=SMALL_TRIMS_MAX)
+        self._recent_trim_times_s: deque[float] = deque(maxlen=SMALL_TRIMS_MAX)
 
     def try_acquire(self, size_bytes: int) -> bool:
         """Return whether a topic may be trimmed now to free about `size_bytes`.
@@ -47,9 +47,12 @@ class TrimRateLimiter:
         if size_bytes >= SMALL_TRIM_BYTES:
             return True
         now_s = asyncio.get_running_loop().time()
-        if len(self._times_s) == SMALL_TRIMS_MAX and now_s < self._times_s[0] + TRIM_INTERVAL_S:
+        if (
+            len(self._recent_trim_times_s) == SMALL_TRIMS_MAX
+            and now_s < self._recent_trim_times_s[0] + TRIM_INTERVAL_S
+        ):
             return False
-        self._times_s.append(now_s)
+        self._recent_trim_times_s.append(now_s)
         return True
 
 
@@ -74,10 +77,10 @@ class NativeQueueStore(MessageStore):
         self.topics = queue.topics
         self.recipients = self._worker.recipients
         self._trim_limiter = pace
-        self._taken_bytes = 0
-        self._trimmed_to = 0
+        self._bytes_taken_since_trim = 0
+        self._trimmed_to_offset = 0
         self._is_trim_due = False
-        self._transaction_events = 1
+        self._transactional_appends = 1
         """A count of transactional appends.
 
         It is 0 while no transaction is known to be open in the topic.
@@ -94,11 +97,11 @@ class NativeQueueStore(MessageStore):
 
     @property
     def has_deliverable(self) -> bool:
-        return self._worker.has_offers
+        return self._worker.has_deliverable
 
     @property
     def has_leases(self) -> bool:
-        return self._worker.may_have_inherited
+        return self._worker.may_have_inherited_leases
 
     @property
     def is_recovering(self) -> bool:
@@ -124,29 +127,29 @@ class NativeQueueStore(MessageStore):
         if batch.transactional_id:
             request.transactional_id = batch.transactional_id
             request.sequence = batch.sequence
-            self._transaction_events += 1
+            self._transactional_appends += 1
         try:
             stored = await self._topic_access.send_append(self._own_partition, request)
         finally:
             if batch.transactional_id:
-                self._transaction_events += 1
+                self._transactional_appends += 1
         self._worker.on_appended(self._own_partition, stored.end)
         if batch.transactional_id:
             return len(records)
         return stored.record_count or len(records)
 
     async def wait_for_transactions(self) -> bool:
-        if self._own_partition is None or not (seen := self._transaction_events):
+        if self._own_partition is None or not (seen := self._transactional_appends):
             return True
         bounds = await self._topic_access.bounds(self._own_partition)
         if bounds.HasField("held_at") and bounds.held_at < bounds.end:
             return False
         await self._queue.catch_up()  # This passes over the aborted records.
-        self._transaction_events -= seen
+        self._transactional_appends -= seen
         return True
 
     async def take(self, count: int) -> list[TakenMessage]:
-        return self._as_taken(await self._worker.lease(count))
+        return self._to_taken_messages(await self._worker.lease(count))
 
     def start_session_index(self, wake: Callable[[], None]) -> SessionIndex:
         """Create and return an index of the queue's messages by message session."""
@@ -162,12 +165,14 @@ class NativeQueueStore(MessageStore):
 
         The deliveries are committed before the call returns, so that delivery counts are exact.
         """
-        taken = self._as_taken(await self._worker.lease_by_id(ids))
+        taken = self._to_taken_messages(await self._worker.lease_by_id(ids))
         return [each._replace(redelivered=each.deliveries > 1) for each in taken]
 
-    def _as_taken(self, runs: Sequence[DeliveredRun]) -> list[TakenMessage]:
-        self._taken_bytes += sum([len(run.records) * run.records[0].ByteSize() for run in runs])
-        taken = [each for run in runs for each in _split_run(run)]
+    def _to_taken_messages(self, runs: Sequence[DeliveredRun]) -> list[TakenMessage]:
+        self._bytes_taken_since_trim += sum(
+            [len(run.records) * run.records[0].ByteSize() for run in runs]
+        )
+        taken = [each for run in runs for each in _messages_of_run(run)]
         return [
             self._with_true_redelivered_flag(each) if each.redelivered else each for each in taken
         ]
@@ -216,7 +221,7 @@ class NativeQueueStore(MessageStore):
 
     async def get_taken(self, receipt: bytes) -> TakenMessage | None:
         found = await self._worker.read_leased(receipt)
-        return found and next(iter(_split_run(found)))
+        return found and next(iter(_messages_of_run(found)))
 
     def settle(self, receipts: Sequence[bytes], how: Disposition) -> None:
         if how == DISPOSITION_RELEASE and self._own_partition is not None:
@@ -238,12 +243,12 @@ class NativeQueueStore(MessageStore):
     def purge(self) -> None:
         self._undelivered_messages.clear()
         self._worker.purge()
-        self._taken_bytes += SMALL_TRIM_BYTES
+        self._bytes_taken_since_trim += SMALL_TRIM_BYTES
         self._schedule_trim()
 
     async def ready_bytes(self) -> int:
         total = 0
-        for row, cursor in self._worker.waiting_rows():
+        for row, cursor in self._worker.waiting_message_ranges():
             for first in range(0, row.length, SCAN_RECORDS):
                 part = row.subrange(first, min(SCAN_RECORDS, row.length - first))
                 for index, (record, _) in enumerate_records(
@@ -279,7 +284,7 @@ class NativeQueueStore(MessageStore):
             self._queue.workers.start_task(self._trim(self._own_partition), "trim a stored queue")
 
     def _has_records_to_trim(self, partition: PartitionId) -> bool:
-        return self._worker.first_unfinished(partition) > self._trimmed_to
+        return self._worker.first_unfinished(partition) > self._trimmed_to_offset
 
     async def _trim(self, partition: PartitionId) -> None:
         """Delete the records below the oldest message that is not settled."""
@@ -288,22 +293,22 @@ class NativeQueueStore(MessageStore):
             await asyncio.sleep(
                 TRIM_INTERVAL_S
             )  # The node of that transaction may never settle again.
-        while (before := self._worker.first_unfinished(partition)) > self._trimmed_to:
-            if not self._trim_limiter.try_acquire(self._taken_bytes):
+        while (before := self._worker.first_unfinished(partition)) > self._trimmed_to_offset:
+            if not self._trim_limiter.try_acquire(self._bytes_taken_since_trim):
                 await asyncio.sleep(TRIM_INTERVAL_S)
                 continue
-            self._taken_bytes = 0
+            self._bytes_taken_since_trim = 0
             with suppress(StreamlogError):
                 await (
                     self._worker.commits.wait_for_commit()
                 )  # The next coordinator must not miss them.
                 await self._topic_access.trim(partition, before)
-                self._trimmed_to = before
+                self._trimmed_to_offset = before
             await asyncio.sleep(TRIM_INTERVAL_S)
         self._is_trim_due = False
 
 
-def _split_run(run: DeliveredRun) -> Iterable[TakenMessage]:
+def _messages_of_run(run: DeliveredRun) -> Iterable[TakenMessage]:
     history = repeat(run.deliveries), repeat(run.redelivered)
     numbers = range(run.offset + 1, run.offset + 1 + len(run.records))
     return map(TakenMessage, run.receipts, run.records, run.timestamps_ms, *history, numbers)

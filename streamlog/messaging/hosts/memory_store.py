@@ -92,12 +92,13 @@ class MemoryStore(MessageStore):
         for each in self._next_ready(count):
             del self._ready[0]
             self._taken[each.id] = each
-            taken.append(_as_taken(each))
+            taken.append(_to_taken_message(each))
         return taken
 
     async def peek(self, count: int) -> list[tuple[Record, int]]:
         return [
-            (each.record, each.stored_at_ms) for each in map(_as_taken, self._next_ready(count))
+            (each.record, each.stored_at_ms)
+            for each in map(_to_taken_message, self._next_ready(count))
         ]
 
     def _next_ready(self, count: int) -> list[_Message]:
@@ -119,7 +120,7 @@ class MemoryStore(MessageStore):
         found = list[Browsed]()
         room = RECEIVE_BYTES_MAX
         for each in nsmallest(count, later, attrgetter("id")):
-            taken = _as_taken(each)
+            taken = _to_taken_message(each)
             shown = Browsed(
                 record=taken.record, sequence_number=each.id, enqueued_at_ms=taken.stored_at_ms
             )
@@ -135,7 +136,7 @@ class MemoryStore(MessageStore):
 
     async def get_taken(self, receipt: bytes) -> TakenMessage | None:
         _, id_, _ = _RECEIPT.unpack(receipt)
-        return _as_taken(self._taken[id_]) if self.is_taken(receipt) else None
+        return _to_taken_message(self._taken[id_]) if self.is_taken(receipt) else None
 
     def settle(self, receipts: Sequence[bytes], how: pb.Disposition) -> None:
         is_ack = how == pb.DISPOSITION_ACK
@@ -171,7 +172,7 @@ class MemoryStore(MessageStore):
         self._memory.take(self._owner, size_bytes)
 
 
-def _as_taken(message: _Message) -> TakenMessage:
+def _to_taken_message(message: _Message) -> TakenMessage:
     record = Record.FromString(message.data)
     stored_at_ms = record.timestamp_delta_ms
     receipt = _RECEIPT.pack(message.negated_priority, message.id, message.requeue_count)

@@ -37,7 +37,7 @@ Responder = Callable[[pb.CarryResponse], None]
 """A function that sends a response once all decisions so far are committed."""
 
 
-class _Lock(NamedTuple):
+class _SessionLock(NamedTuple):
     """A receiver's lock on one message session, with the monotonic time at which it expires."""
 
     session: str
@@ -70,7 +70,7 @@ class MessageSessions:
         self._backlog = backlog
         self._clock = clock
         self._index = store.start_session_index(wake)
-        self._locks: dict[int, _Lock] = {}
+        self._locks: dict[int, _SessionLock] = {}
         """The locks by token, in the order in which they expire."""
         self._waiting_accepts: dict[int, tuple[LinkAttachment, Responder]] = {}
         """The calls that wait for the next available session, by token."""
@@ -146,7 +146,7 @@ class MessageSessions:
     def _extend_lock(self, token: int, session: str) -> pb.CarryResponse:
         self._locks.pop(token, None)
         end_ms = self._clock.monotonic_ms() + CLOCK_DRIFT_FACTOR * self._options.lock_duration_ms
-        self._locks[token] = _Lock(session, end_ms)
+        self._locks[token] = _SessionLock(session, end_ms)
         return pb.CarryResponse(sessions=[session])
 
     async def serve(self, consumers: HostedConsumers) -> float:
@@ -160,9 +160,9 @@ class MessageSessions:
             self._store.call_when_committed(lambda: None)
         await self._requeue_released_messages()
         await self._reject_sessionless()
-        while self._waiting_accepts and self._index.available:
+        while self._waiting_accepts and self._index.available_sessions:
             _, answer = self._waiting_accepts.pop(token := next(iter(self._waiting_accepts)))
-            answer(self._grant_lock(token, next(iter(self._index.available))))
+            answer(self._grant_lock(token, next(iter(self._index.available_sessions))))
         return min(await self._deliver(consumers), self._next_lock_expiry_ms())
 
     def _next_lock_expiry_ms(self) -> float:

@@ -63,7 +63,7 @@ class QueueStorage:
         self._coordinators = queues.coordinators
         self._topic_access = queues.topic_access
         self._trim_limiter = TrimRateLimiter()
-        self._topic_changes_mark = cluster.view.topic_changes.change_count
+        self._seen_topic_change_count = cluster.view.topic_changes.change_count
 
     async def coordinator_partition(self, name: str) -> PartitionId:
         """Return the partition of `__queues` whose leader coordinates a native queue."""
@@ -97,8 +97,8 @@ class QueueStorage:
     def changed_topics(self) -> Iterable[str] | None:
         """Return the topics that have changed since the last call, or None if any may have."""
         changes = self._view.topic_changes
-        changed = changes.changed_since(self._topic_changes_mark)
-        self._topic_changes_mark = changes.change_count
+        changed = changes.changed_since(self._seen_topic_change_count)
+        self._seen_topic_change_count = changes.change_count
         return None if changed is None else changed.values()
 
     async def open_store(
@@ -145,7 +145,9 @@ class QueueStorage:
             return None
         store = EmptyStore(name, coordinator, self._view, wake)
         # Nothing is stored about former hosts, so their consumers get time after any interruption.
-        reachable_s = max(coordinator.leader_state().began_s, self._mirror.current_since_s)
+        reachable_s = max(
+            coordinator.leader_state().term_started_s, self._mirror.lease_held_since_s
+        )
         is_recent = asyncio.get_running_loop().time() < reachable_s + MEMBER_TIMEOUT_S
         store.is_inherited = is_recent and coordinator.term > 1
         return store

@@ -46,7 +46,7 @@ class HubAttachment:
         self.is_spread = False
         self.guest_hub: HubClient | None = None
         self._new_guest_row: Callable[..., SessionRow] = SessionRow
-        self._is_check_due: dict[HubClient, bool] = {}
+        self._is_ownership_check_due: dict[HubClient, bool] = {}
         """The hubs that have not answered a Connect yet, each with whether a check must follow."""
         self.unanswered_bytes = 0
 
@@ -84,7 +84,7 @@ class HubAttachment:
             ticket=result.number,
         )
         if result.guest_key:
-            await self._attach_guest(client, result.guest_key)
+            await self._connect_guest_session(client, result.guest_key)
         return result.existed
 
     async def _connect_to_hub(
@@ -97,12 +97,12 @@ class HubAttachment:
         self.check_connected()
         to.add_connection(self.connection_number, client)
         connect_fields |= {"may_wait": True, "is_spread": self.is_spread}
-        self._is_check_due[to] = False
+        self._is_ownership_check_due[to] = False
         pause_s = TAKEOVER_PAUSE_S
         while (result := await self.call(to, since_ms, connect=connect_fields)).is_early:
             await asyncio.sleep(pause_s)
             pause_s *= 2
-        if self._is_check_due.pop(to) and not result.is_elsewhere:
+        if self._is_ownership_check_due.pop(to) and not result.is_elsewhere:
             self.request_ownership_check(to)
         return result
 
@@ -111,8 +111,8 @@ class HubAttachment:
 
         The hub's own notification about that may have been lost in a failover.
         """
-        if to in self._is_check_due:
-            self._is_check_due[to] = True
+        if to in self._is_ownership_check_due:
+            self._is_ownership_check_due[to] = True
         else:
             to.submit(pb.Operation(connection=self.connection_number, check=True))
 
@@ -125,9 +125,9 @@ class HubAttachment:
         if self.home_hub.hub != CENTRAL_HUB:
             result = await self.call(self.home_hub, invite=True)
             if self.guest_hub is None:
-                await self._attach_guest(client, result.guest_key)
+                await self._connect_guest_session(client, result.guest_key)
 
-    async def _attach_guest(self, client: NotificationReceiver, key: int) -> None:
+    async def _connect_guest_session(self, client: NotificationReceiver, key: int) -> None:
         self.guest_hub = self._hub_clients[CENTRAL_HUB]
         await self._connect_to_hub(
             client, 0, self.guest_hub, session=self._new_guest_row(guest_key=key)

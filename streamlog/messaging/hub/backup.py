@@ -101,10 +101,10 @@ def backup_pieces(stored: CatalogState) -> Iterator[SavedPiece | None]:
                 yield SavedPiece(chunk=chunk, number=number, copies=[copy], hub=hub)
             continue
         piece = SavedPiece(message=Row.FromString(roots["message"][number]).message, number=number)
-        yield from _pieces_of_message(piece, children[number], mailboxes)
+        yield from _backup_pieces_of_message(piece, children[number], mailboxes)
 
 
-def _pieces_of_message(
+def _backup_pieces_of_message(
     piece: SavedPiece, holders: list[bytes], mailboxes: _Mailboxes
 ) -> Iterator[SavedPiece | None]:
     for row in map(Row.FromString, holders):
@@ -133,7 +133,7 @@ def _session_name(session: SessionRow) -> tuple[str, str, str]:
 # Restoring.
 
 
-def merge_hub_pieces(pieces: Sequence[SavedPiece]) -> list[SavedPiece]:
+def merge_hub_backups(pieces: Sequence[SavedPiece]) -> list[SavedPiece]:
     """Merge the backups of all hubs into one list, in which the sessions come before the messages.
 
     A client's guest session, which holds its shared subscriptions at the central hub, is merged into
@@ -164,7 +164,7 @@ def divide_among_hubs(
 
     for piece in pieces:
         for part in (piece, *piece.backlog):
-            _check_piece(part)
+            _validate_backup_piece(part)
         if piece.HasField("session"):
             home = directory.home_hub_of(*_session_name(piece.session))
             session = deepcopy(piece.session)
@@ -188,16 +188,16 @@ def divide_among_hubs(
     return dict(sorted(shares.items(), reverse=True))
 
 
-async def restore_pieces(hub: Hub, pieces: Sequence[SavedPiece]) -> None:
+async def restore_backup_pieces(hub: Hub, pieces: Sequence[SavedPiece]) -> None:
     """Restore backed-up MQTT sessions and messages at a hub, and wait for the commit.
 
     Also wait until every node routes messages to the restored subscriptions.
     """
     for each in pieces:  # An older node has not checked them.
         for part in (each, *each.backlog):
-            _check_piece(part)
-    await hub.spill.apply_back_pressure()
-    if refusal := await hub.run_in_round(_restore_in_round(hub.state, pieces), confirms=True):
+            _validate_backup_piece(part)
+    await hub.spiller.apply_back_pressure()
+    if refusal := await hub.run_in_round(_restore_all_pieces(hub.state, pieces), confirms=True):
         raise refusal
     routes = hub.state.subscriptions.routes
     missing = {
@@ -212,7 +212,7 @@ async def restore_pieces(hub: Hub, pieces: Sequence[SavedPiece]) -> None:
     await retrying(require_routes)
 
 
-def _check_piece(piece: SavedPiece) -> None:
+def _validate_backup_piece(piece: SavedPiece) -> None:
     """Raise INVALID_REQUEST if a backed-up session or message is malformed.
 
     The hub would otherwise fail while restoring it, which would stop the node.
@@ -230,7 +230,7 @@ def _check_piece(piece: SavedPiece) -> None:
         raise StreamlogError(Reason.INVALID_REQUEST, "a saved MQTT session or message is invalid")
 
 
-def _restore_in_round(
+def _restore_all_pieces(
     state: HubState, pieces: Sequence[SavedPiece]
 ) -> HubWork[StreamlogError | None]:
     try:
@@ -255,7 +255,7 @@ def _restore_session(state: HubState, piece: SavedPiece) -> HubWork[None]:
         state.register_row(row)
 
     if state.rows.hub or saved.guest_key:
-        state.rows.mark_spread()
+        state.rows.mark_sessions_spread()
     elif state.rows.is_spread:
         raise leader_unavailable_error("the node has yet to hear that the sessions are spread")
     for each in piece.subscriptions:

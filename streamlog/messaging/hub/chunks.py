@@ -67,7 +67,7 @@ class ChunkPacker:
 
     # From memory to the disk.
 
-    def take_unwritten(
+    def take_unwritten_messages(
         self, remaining: deque[Mailbox]
     ) -> HubWork[tuple[list[Mailbox], list[HubMessage]]]:
         """Take the next mailboxes off `remaining`, and find their messages that are not on disk yet.
@@ -104,7 +104,7 @@ class ChunkPacker:
                 for part in (
                     _split_into_chunks(written) if is_last or len(written) == len(run) else ()
                 ):
-                    yield from self._pack_copies(mailbox, part)
+                    yield from self._pack_into_chunk(mailbox, part)
             yield
 
     def _packable_runs(self, mailbox: Mailbox) -> list[list[MailboxCopy]]:
@@ -126,7 +126,7 @@ class ChunkPacker:
         )
         return [each for each in (cast(list[MailboxCopy], list(first)), last) if each]
 
-    def _pack_copies(self, mailbox: Mailbox, copies: list[MailboxCopy]) -> HubWork[None]:
+    def _pack_into_chunk(self, mailbox: Mailbox, copies: list[MailboxCopy]) -> HubWork[None]:
         entries = list[ChunkEntry]()
         size_bytes = 0
         disk_bytes = 0
@@ -194,7 +194,7 @@ class ChunkPacker:
 
     # From the disk to memory.
 
-    def next_to_read(self) -> dict[MailboxChunk, list[ChunkEntry]]:
+    def next_chunks_to_read(self) -> dict[MailboxChunk, list[ChunkEntry]]:
         """Return the next on-disk chunks whose deliveries subscribers are ready for.
 
         Each chunk comes with the entries to read, which are only its first few if memory is scarce.
@@ -289,7 +289,7 @@ class ChunkPacker:
                 break
         return found
 
-    def relocate(
+    def update_chunk_offsets(
         self, chunk: MailboxChunk, entries: list[ChunkEntry], disk_bytes: int
     ) -> HubWork[None]:
         """Update a chunk's offsets after its messages were rewritten at the end of `__mailboxes`.

@@ -119,7 +119,7 @@ class HubConnection:
         if will := options.will:
             if will.envelope.exchange != TOPIC_EXCHANGE:
                 raise StreamlogError(Reason.INVALID_REQUEST, "a will cannot be sent to a queue")
-            self.publisher.route_checked(will.envelope)
+            self.publisher.authorize_and_route(will.envelope)
             row.will, row.will_delay_s = will.envelope.serialize_record(will.body), will.delay_s
             if (size := len(row.will)) > WILL_BYTES_MAX:
                 why = f"the will has {size:,} bytes, and the limit is {WILL_BYTES_MAX:,}"
@@ -154,7 +154,7 @@ class HubConnection:
             )
             self._outbox.close(leave, has_will=send_will and self._has_will)
 
-    async def wait_until_left(self) -> None:
+    async def wait_until_disconnected(self) -> None:
         """Wait for up to LEAVE_TIMEOUT_S until the hub has committed the disconnect that `leave` sent."""
         await self._core.destinations.changes.wait_until(
             lambda: not self._attachment.unanswered_bytes, LEAVE_TIMEOUT_S
@@ -171,27 +171,27 @@ class HubConnection:
         """
         self._attachment.check_connected()
         try:
-            has_destination = bool(self.publisher.route_checked(envelope))
+            has_destination = bool(self.publisher.authorize_and_route(envelope))
         except StreamlogError:
             if self.is_resumed:  # An earlier attempt may hold the id, which the client will reuse.
                 self.release_packet_id(packet_id, _ignore)
             raise
-        if packet_id not in self._outbox.pending_accepts:
+        if packet_id not in self._outbox.pending_exactly_once:
             self.publisher.send_now()
             self._outbox.put_exactly_once(packet_id, record := envelope.serialize_record(body))
             self._guard.charge_quota(QuotaKind.PRODUCE, len(record))
             self._core.destinations.counters["published"] += 1
             self._core.destinations.counters["unroutable"] += 0 if has_destination else 1
-        _, callbacks = self._outbox.pending_accepts[packet_id]
+        _, callbacks = self._outbox.pending_exactly_once[packet_id]
         callbacks.append(done)
         return has_destination
 
     def release_packet_id(self, packet_id: int, done: Callable[[bool], None]) -> None:
         """Handle a PUBREL: free a packet id, and pass `done` whether the id was in use."""
         if (
-            packet_id in self._outbox.pending_accepts
+            packet_id in self._outbox.pending_exactly_once
         ):  # A repeated Accept must not follow its release.
-            _, callbacks = self._outbox.pending_accepts[packet_id]
+            _, callbacks = self._outbox.pending_exactly_once[packet_id]
             callbacks.append(lambda _: self.release_packet_id(packet_id, done))
         else:
             self._attachment.submit(
@@ -238,7 +238,7 @@ class HubConnection:
         result = await self._attachment.call(to, subscribe=subscribe)
         position = 0
         while result.is_early:
-            async with to.retained_fetches:
+            async with to.retained_fetch_slots:
                 page = await hub_clients[CENTRAL_HUB].call("ReadRetained", request, pb.RetainedPage)
                 page.position = position = position or page.position
                 subscribe.retained.CopyFrom(page)
@@ -367,7 +367,7 @@ class HubConnection:
             if not self._inbox.put(hub, notice, message):
                 self._core.destinations.counters["skipped"] += 1
         elif notice.token:
-            self._outbox.on_accept_result(notice)
+            self._outbox.on_exactly_once_result(notice)
         else:
             self.end(from_proto(notice.error))
 

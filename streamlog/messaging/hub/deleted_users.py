@@ -46,39 +46,41 @@ class DeletedUserCleaner:
         calls: PartitionLeaderCalls,
         mirror: CatalogMirror,
     ) -> None:
-        self._runner = runner
+        self._hub_runner = runner
         self._cluster = cluster
         self._view = cluster.view
         self._hub_clients = hub_clients
         self._mirror = mirror
         self._orphaned_queues: dict[CatalogQueue, None] = {}
         """The queues of deleted users, until they are deleted too."""
-        self._changes = ChangeSignal()
+        self._change_signal = ChangeSignal()
         cluster.view.on_users_deleted(self._on_users_deleted)
         cluster.operations.user_creation_hooks.append(self._clean_up_before_creation)
         runner.background_tasks += [self._watch_for_missed_deletions, self._delete_orphaned_queues]
-        calls.register("ReviewUsers", pb.ReviewUsersRequest, lambda at, _: self._serve_cleanup(at))
+        calls.register(
+            "ReviewUsers", pb.ReviewUsersRequest, lambda at, _: self._serve_cleanup_request(at)
+        )
 
     async def _clean_up_before_creation(self, users: Sequence[str]) -> None:
         """Make all hubs remove the data of deleted users, before any new user is created."""
         directory = self._hub_clients.directory
-        if directory.central_topic.known_topic is None or not self._view.has_version(
+        if directory.central_topic.known_topic is None or not self._view.has_cluster_version(
             VERSION_WITH_DELETED_USER_CHECKS
         ):
             return
-        await self._cluster.operations.current_metadata()
+        await self._cluster.operations.fetch_current_metadata()
         if all(each in self._view.policy.users for each in users):
             return  # Changing a password must not depend on a hub.
         await self._hub_clients.wait_for_cleanup(directory.hub_numbers, "a user")
 
-    async def _serve_cleanup(self, at: LocalPartition) -> pb.Result:
-        hub = self._runner.running_hub(at)
-        await self._cluster.operations.current_metadata()
+    async def _serve_cleanup_request(self, at: LocalPartition) -> pb.Result:
+        hub = self._hub_runner.running_hub(at)
+        await self._cluster.operations.fetch_current_metadata()
         await self._find_deleted_owners(hub)
         await hub.run_in_round(
             _no_work(), confirms=True
         )  # Each round begins with the deleted users.
-        if not await self._changes.wait_until(
+        if not await self._change_signal.wait_until(
             lambda: hub.number or not self._orphaned_queues, LEASE_LAPSED_S
         ):
             raise leader_unavailable_error("the queues of deleted users are being deleted")
@@ -105,15 +107,17 @@ class DeletedUserCleaner:
         }
         unknown = owners - self._view.policy.users.keys()
         gone = sorted(each for each in unknown if each and not each.startswith(OIDC_PREFIX))
-        if gone or not hub.has_current_users:
-            await self._cluster.operations.current_metadata()  # They may be new users.
-            hub.has_current_users = True
+        if gone or not hub.is_user_metadata_current:
+            await self._cluster.operations.fetch_current_metadata()  # They may be new users.
+            hub.is_user_metadata_current = True
             self._on_users_deleted([each for each in gone if each not in self._view.policy.users])
 
     def _on_users_deleted(self, users: Collection[str]) -> None:
         # A node that is catching up sees old deletions, after which the users may have returned.
         for hub in [
-            each for each in self._runner.hubs.values() if users and each.has_current_users
+            each
+            for each in self._hub_runner.hubs.values()
+            if users and each.is_user_metadata_current
         ]:
             names = {*users}
             holders = hub.state.session_shares.holdings()
@@ -121,7 +125,7 @@ class DeletedUserCleaner:
             self._orphaned_queues |= {
                 each: None for each in self._owned_queues(hub) if each.owner in names
             }
-            self._changes.notify()
+            self._change_signal.notify()
 
     def _owned_queues(self, hub: Hub) -> list[CatalogQueue]:
         queues = self._mirror.topology.queues.values() if hub.number == CENTRAL_HUB else ()
@@ -129,7 +133,7 @@ class DeletedUserCleaner:
 
     async def _delete_orphaned_queues(self, hub: Hub) -> None:
         while hub.number == CENTRAL_HUB:
-            await self._changes.wait_until(lambda: self._orphaned_queues)
+            await self._change_signal.wait_until(lambda: self._orphaned_queues)
             known = self._mirror.topology.entries.get(
                 entry_key(queue := next(iter(self._orphaned_queues)))
             )
@@ -137,7 +141,7 @@ class DeletedUserCleaner:
                 if isinstance(known, CatalogQueue) and known.queue_id == queue.queue_id:
                     await self._mirror.execute(ACTION_DELETE, queue)
                 del self._orphaned_queues[queue]
-                self._changes.notify()
+                self._change_signal.notify()
             except StreamlogError:
                 await asyncio.sleep(PAUSE_S)
 

@@ -33,7 +33,7 @@ CREATION_RETRY_MS: Final = 10_000
 """How long clients use the central hub after `__sessions` could not be created."""
 
 
-def hub_of(to: CatalogBinding) -> int:
+def hub_of_destination(to: CatalogBinding) -> int:
     """Return the number of the hub that gets the messages for a binding's destination.
 
     That is the central hub, unless the destination stands for the subscribers of another hub.
@@ -63,7 +63,7 @@ class HubDirectory:
         self._settings = settings
         self._clock = clock
         self._creation_lock = asyncio.Lock()
-        self._resume_at_ms = 0.0
+        self._retry_creation_at_ms = 0.0
 
     @property
     def hub_numbers(self) -> range:
@@ -77,7 +77,7 @@ class HubDirectory:
         count = len(self.hub_numbers) - 1
         return 1 + partition_of(f"{vhost}\0{user}\0{client_id}", count) if count else CENTRAL_HUB
 
-    def hub_at(self, at: LocalPartition) -> int:
+    def hub_number_of_partition(self, at: LocalPartition) -> int:
         """Return the hub that runs on a partition."""
         topic = self._sessions_topic.known_topic
         return at.number + 1 if topic and topic.topic_id == at.topic_id else CENTRAL_HUB
@@ -110,13 +110,13 @@ class HubDirectory:
                 if self._is_creation_due():
                     await retrying(self._sessions_topic.get_or_create, CREATION_TIMEOUT_S)
             except StreamlogError:
-                self._resume_at_ms = self._clock.monotonic_ms() + CREATION_RETRY_MS
+                self._retry_creation_at_ms = self._clock.monotonic_ms() + CREATION_RETRY_MS
 
     def _is_creation_due(self) -> bool:
         return (
             self._sessions_topic.known_topic is None
             and self._settings.current.mqtt_session_partitions > 0
-            and self._view.has_version(VERSION_WITH_MULTIPLE_HUBS)
+            and self._view.has_cluster_version(VERSION_WITH_MULTIPLE_HUBS)
             and self._view.host_count() >= SPREAD_HOSTS_MIN
-            and self._clock.monotonic_ms() >= self._resume_at_ms
+            and self._clock.monotonic_ms() >= self._retry_creation_at_ms
         )

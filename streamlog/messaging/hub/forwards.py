@@ -18,7 +18,7 @@ from itertools import islice, takewhile
 from typing import Final
 
 from streamlog.messaging.catalog.router import route_message
-from streamlog.messaging.hub.directory import CENTRAL_HUB, hub_of, subscribers_binding
+from streamlog.messaging.hub.directory import CENTRAL_HUB, hub_of_destination, subscribers_binding
 from streamlog.messaging.hub.mailboxes import PACKET_ID_MAX
 from streamlog.messaging.hub.rows import (
     ROW_OVERHEAD_BYTES,
@@ -86,7 +86,7 @@ class HubForwards:
         if row.kind == RETAINED:
             self._retained_in_flight[row.vhost, row.user, row.destination] += 1
         if (
-            to := subscribers_binding(hub_of(to)) if row.kind in HUB_KINDS else to
+            to := subscribers_binding(hub_of_destination(to)) if row.kind in HUB_KINDS else to
         ) not in self.by_destination:
             self.by_destination[to] = deque()
             self.new_destinations.append(to)
@@ -95,7 +95,7 @@ class HubForwards:
         if receipt := self._find_receipt(row.receipt):
             receipt.forwards += 1
 
-    def accept_once(self, session: HubSession, accept: pb.Accept) -> HubWork[None]:
+    def publish_exactly_once(self, session: HubSession, accept: pb.Accept) -> HubWork[None]:
         """Publish a QoS 2 message, unless its packet id shows it to be a duplicate. Raises HUB_FULL.
 
         After a refusal, a client may repeat the message, or use the packet id for another message. A
@@ -112,7 +112,7 @@ class HubForwards:
             self.save_and_register(receipt := Qos2Receipt(session, accept.packet_id, checksum))
             yield from self.publish(session, accept.record, receipt, only)
         receipt.token = accept.token
-        self._notify_if_stored(receipt)
+        self._notify_publisher_if_stored(receipt)
 
     def delete_receipt(self, row: Qos2Receipt) -> None:
         """Forget the packet id of a received QoS 2 message. The message is still forwarded."""
@@ -140,7 +140,9 @@ class HubForwards:
         envelope = decode_message(record)[0]
         message = HubMessage(record)
         found = route_message(self._node.topology, session.vhost, envelope, envelope.exchange)
-        hubs = self._first_hubs_for(session, [to for to in found if to.kind in HUB_KINDS], only)
+        hubs = self._hubs_to_send_to_first(
+            session, [to for to in found if to.kind in HUB_KINDS], only
+        )
         others = [
             to
             for to in found
@@ -153,15 +155,17 @@ class HubForwards:
                 if receipt is None:
                     self._node.check_may_publish(session, envelope.routing_key)
                 self._node.check_destination(to)
-                if to.kind not in HUB_KINDS or not (has_room or hub_of(to) == self._rows.hub):
+                if to.kind not in HUB_KINDS or not (
+                    has_room or hub_of_destination(to) == self._rows.hub
+                ):
                     self.check_room(session.user, message.size_bytes)
-                yield from self._send_to(
+                yield from self._deliver_or_forward(
                     to, session.user, message, receipt.number if receipt else 0
                 )
             except StreamlogError as error:
                 self._record_refusal(to, receipt, error)
 
-    def _first_hubs_for(
+    def _hubs_to_send_to_first(
         self, session: HubSession, routed: list[CatalogBinding], only: tuple[str, ...]
     ) -> list[CatalogBinding]:
         """Return the hubs to which this hub must send a client's message directly.
@@ -182,14 +186,14 @@ class HubForwards:
             return [CatalogBinding(vhost, "", RETAINED, session.client_id)]
         return routed
 
-    def _send_to(
+    def _deliver_or_forward(
         self, to: CatalogBinding, user: str, message: HubMessage, receipt: int
     ) -> HubWork[None]:
         """Deliver a message to this hub's subscribers, or queue it for the other destination `to`.
 
         Raises HUB_FULL.
         """
-        if to.kind not in HUB_KINDS or hub_of(to) != self._rows.hub:
+        if to.kind not in HUB_KINDS or hub_of_destination(to) != self._rows.hub:
             self.save_and_register(
                 PendingForward(to.vhost, to.kind, to.destination, user, message, receipt)
             )
@@ -209,9 +213,11 @@ class HubForwards:
         routes = self._subscriptions.matching_routes(
             vhost, decode_message(message.record)[0].routing_key
         )
-        for hub in sorted({*map(hub_of, routes)} - {CENTRAL_HUB}):
+        for hub in sorted({*map(hub_of_destination, routes)} - {CENTRAL_HUB}):
             try:
-                yield from self._send_to(subscribers_binding(hub, vhost), user, message, receipt)
+                yield from self._deliver_or_forward(
+                    subscribers_binding(hub, vhost), user, message, receipt
+                )
             except StreamlogError as error:
                 self._record_refusal(
                     subscribers_binding(hub, vhost), self._find_receipt(receipt), error
@@ -224,7 +230,7 @@ class HubForwards:
             else None
         )
 
-    def next_hub_request(self, to: CatalogBinding) -> HubWork[pb.TellRequest]:
+    def next_batch_for_hub(self, to: CatalogBinding) -> HubWork[pb.TellRequest]:
         """Return the request that carries the next batch of waiting messages to another hub.
 
         The other hub recognizes a repeated batch by the row number of its first message. Its answer
@@ -285,7 +291,7 @@ class HubForwards:
             if receipt:
                 receipt.forwards -= 1
             if isinstance(receipt, Qos2Receipt):
-                self._notify_if_stored(receipt)
+                self._notify_publisher_if_stored(receipt)
             yield
         if not self.by_destination[to]:
             del self.by_destination[to]
@@ -295,7 +301,7 @@ class HubForwards:
         """Raise HUB_FULL if the user's unfinished QoS 2 messages and commits cannot grow by this size."""
         if not self.memory.may_take(user, size_bytes):
             why = f"unfinished QoS 2 messages and commits may have {self.memory.limit:,} bytes"
-            raise StreamlogError(Reason.HUB_FULL, why + self.memory.explain_refusal(user))
+            raise StreamlogError(Reason.HUB_FULL, why + self.memory.describe_user_share(user))
 
     def _record_refusal(
         self,
@@ -311,7 +317,7 @@ class HubForwards:
             receipt.refused += (to.destination_label,)
             self._rows.set_timer(receipt, self._rows.now_ms + REFUSED_RECEIPT_KEPT_MS)
 
-    def _notify_if_stored(self, receipt: Qos2Receipt) -> None:
+    def _notify_publisher_if_stored(self, receipt: Qos2Receipt) -> None:
         if receipt.token and not receipt.forwards:
             self._send_queues[receipt.session.member].add(
                 None,

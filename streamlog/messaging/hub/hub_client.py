@@ -60,14 +60,14 @@ class DecodedMessage:
         self.encoded: dict[Any, Any] = {}
         """A cache in which protocol adapters may keep their encodings of the message."""
 
-    def add_holder(self) -> int:
+    def add_delivery(self) -> int:
         """Count a new waiting delivery of this message, and return the memory that it adds in bytes."""
         self.holders += 1
         if self.holders == 1:
             return DELIVERY_OVERHEAD_BYTES + DECODED_OVERHEAD_BYTES + self.size_bytes
         return DELIVERY_OVERHEAD_BYTES
 
-    def remove_holder(self) -> int:
+    def remove_delivery(self) -> int:
         """Stop counting one waiting delivery of this message, and return the bytes that this frees."""
         self.holders -= 1
         if self.holders == 0:
@@ -150,16 +150,16 @@ class HubClient:
         self.hub = hub
         self._directory = directory
         self._calls = calls
-        self._caller = mirror.caller
+        self._caller_identity = mirror.caller
         self._clock = clock
         self._tasks = tasks
         self.connections: dict[int, NotificationReceiver] = {}
         self.pending_operations: deque[tuple[pb.Operation, ResultCallback | None, float]] = deque()
         """The unanswered operations, each with its callback and the time of its first attempt."""
-        self.retained_fetches = asyncio.Semaphore(RETAINED_FETCHES_MAX)
+        self.retained_fetch_slots = asyncio.Semaphore(RETAINED_FETCHES_MAX)
         self._batch_number = 0
         self._is_sending = False
-        self._is_listening = False
+        self._is_polling = False
 
     def add_connection(self, connection: int, client: NotificationReceiver) -> None:
         """Start passing the hub's notifications for one MQTT connection to `client`.
@@ -167,8 +167,8 @@ class HubClient:
         To stop, remove the connection from `connections`.
         """
         self.connections[connection] = client
-        if not self._is_listening:
-            self._is_listening = True
+        if not self._is_polling:
+            self._is_polling = True
             self._tasks.start(self._poll_notifications(), "listen to the hub")
 
     def submit(
@@ -257,7 +257,7 @@ class HubClient:
                 if operation.HasField("connect"):
                     operation.connect.waited_ms = int(self._clock.monotonic_ms() - since_ms)
             request = pb.TellRequest(
-                member=self._caller.member, batch=self._batch_number, operations=operations
+                member=self._caller_identity.member, batch=self._batch_number, operations=operations
             )
             try:
                 return await self.call("TellHub", request, pb.TellResponse)
@@ -270,7 +270,7 @@ class HubClient:
         generation = 1
         last_contact_ms = self._clock.monotonic_ms()
         while True:
-            request = pb.ListenRequest(member=self._caller.member, generation=generation)
+            request = pb.ListenRequest(member=self._caller_identity.member, generation=generation)
             try:
                 response = await self.call("ListenToHub", request, pb.ListenResponse)
             except StreamlogError:

@@ -32,7 +32,7 @@ class MqttDelivery(NamedTuple):
     is_central: bool
 
 
-class LastCopies(NamedTuple):
+class LastTakenDeliveries(NamedTuple):
     """The row numbers of the last QoS 1 or 2 deliveries that an MQTT connection's adapter has taken.
 
     One is for the central hub, and one for the other hub that the connection may use.
@@ -48,8 +48,8 @@ class DeliveryInbox:
 
     __slots__ = (
         "_hub_clients",
-        "_last_central_copy",
-        "_last_other_copy",
+        "_last_central_delivery",
+        "_last_other_hub_delivery",
         "_size_bytes",
         "deliveries",
     )
@@ -57,19 +57,21 @@ class DeliveryInbox:
     def __init__(self, hub_clients: HubClients) -> None:
         self._hub_clients = hub_clients
         self._size_bytes = 0
-        self._last_central_copy = self._last_other_copy = 0
+        self._last_central_delivery = self._last_other_hub_delivery = 0
         """The last copy from the central hub, and the last one from another hub."""
         self.deliveries: deque[MqttDelivery] = deque()
 
     def put(self, hub: int, notice: pb.Notice, message: DecodedMessage | None) -> bool:
         """Add a delivery unless it is a duplicate. Return False if it was dropped for lack of room."""
         if copy := notice.copy:
-            if copy <= (self._last_central_copy if hub == CENTRAL_HUB else self._last_other_copy):
+            if copy <= (
+                self._last_central_delivery if hub == CENTRAL_HUB else self._last_other_hub_delivery
+            ):
                 return True
             if hub == CENTRAL_HUB:
-                self._last_central_copy = copy
+                self._last_central_delivery = copy
             else:
-                self._last_other_copy = copy
+                self._last_other_hub_delivery = copy
         elif self._size_bytes > BEHIND_BYTES and (
             self._size_bytes > INBOX_BYTES_MAX or self._hub_clients.untaken_bytes > NODE_BYTES_MAX
         ):
@@ -80,7 +82,7 @@ class DeliveryInbox:
         )
         if message:
             self._size_bytes += DELIVERY_OVERHEAD_BYTES + message.size_bytes
-            self._hub_clients.untaken_bytes += message.add_holder()
+            self._hub_clients.untaken_bytes += message.add_delivery()
         return True
 
     def take(self) -> MqttDelivery:
@@ -89,18 +91,18 @@ class DeliveryInbox:
         self._release_memory(delivery.message)
         return delivery
 
-    def clear(self) -> LastCopies:
+    def clear(self) -> LastTakenDeliveries:
         """Drop all waiting deliveries, and return the numbers of the last ones that the adapter took."""
         while self.deliveries:
             delivery = self.deliveries.pop()
             self._release_memory(delivery.message)
             if delivery.copy and delivery.is_central:
-                self._last_central_copy = delivery.copy - 1
+                self._last_central_delivery = delivery.copy - 1
             elif delivery.copy:
-                self._last_other_copy = delivery.copy - 1
-        return LastCopies(self._last_central_copy, self._last_other_copy)
+                self._last_other_hub_delivery = delivery.copy - 1
+        return LastTakenDeliveries(self._last_central_delivery, self._last_other_hub_delivery)
 
     def _release_memory(self, message: DecodedMessage | None) -> None:
         if message:
             self._size_bytes -= DELIVERY_OVERHEAD_BYTES + message.size_bytes
-            self._hub_clients.untaken_bytes -= message.remove_holder()
+            self._hub_clients.untaken_bytes -= message.remove_delivery()

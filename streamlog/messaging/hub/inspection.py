@@ -14,7 +14,7 @@ from typing import Any, Final
 from sortedcontainers import SortedDict
 
 from streamlog.messaging.catalog.topology import Topology
-from streamlog.messaging.hub.directory import hub_of
+from streamlog.messaging.hub.directory import hub_of_destination
 from streamlog.messaging.hub.leader import Hub
 from streamlog.messaging.hub.rows import HubRetainedMessage, HubSession, HubWork, SharedSubscription
 from streamlog.messaging.hub.sessions import NEVER_EXPIRES, HubState
@@ -64,7 +64,7 @@ def describe_hub(hub: Hub, now_ms: float) -> pb.DescribeMqttResponse:
         f"{_destination_text(to)} has not stored {format_count(len(waiting), 'MQTT message')}"
         f" for {format_duration(waited_ms)}"
         for to, waiting in state.forwards.by_destination.items()
-        if (waited_ms := int(now_ms - hub.sending_since_ms.get(to, now_ms))) >= STUCK_MS
+        if (waited_ms := int(now_ms - hub.forwarding_since_ms.get(to, now_ms))) >= STUCK_MS
     )
     return pb.DescribeMqttResponse(
         sessions=state.session_count,
@@ -79,7 +79,7 @@ def describe_hub(hub: Hub, now_ms: float) -> pb.DescribeMqttResponse:
 def _destination_text(to: CatalogBinding) -> str:
     if to.kind != SUBSCRIBERS:
         return f"the {to.kind} {to.destination!r}"
-    return _partition_name(hub_of(to))
+    return _partition_name(hub_of_destination(to))
 
 
 def _partition_name(hub: int) -> str:

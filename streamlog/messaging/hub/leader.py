@@ -25,7 +25,7 @@ from streamlog.messaging.catalog.mirror import CatalogMirror
 from streamlog.messaging.catalog.router import DELAY
 from streamlog.messaging.destinations import DestinationWriters
 from streamlog.messaging.hub import operations
-from streamlog.messaging.hub.directory import CENTRAL_HUB, hub_of
+from streamlog.messaging.hub.directory import CENTRAL_HUB, hub_of_destination
 from streamlog.messaging.hub.hub_client import HubClients
 from streamlog.messaging.hub.rows import HubSession, HubWork, ResultT
 from streamlog.messaging.hub.send_queues import HUB_MEMBER_IDS
@@ -79,12 +79,12 @@ class Hub:
         self.state = state
         self.number = replica.hub
         self._replica = replica
-        self._catalog = replica.leader_state()
+        self._catalog_leader = replica.leader_state()
         self._term = replica.term
         self._mirror = mirror
         self._destinations = destinations
         self._hub_clients = hub_clients
-        self._epochs = epochs
+        self._producer_epochs = epochs
         self._clock = clock
         self._routes = state.subscriptions.routes
         self._tasks = TaskOwner(log_failure)
@@ -93,8 +93,8 @@ class Hub:
         self._steps = 0
         self._has_ended = False
         self._services = node
-        self.spill = MailboxSpiller(self, log, partial(node.check_disk, self.number))
-        self.sending_since_ms: dict[CatalogBinding, float] = {}
+        self.spiller = MailboxSpiller(self, log, partial(node.check_disk, self.number))
+        self.forwarding_since_ms: dict[CatalogBinding, float] = {}
         """When the current batch of forwards began, for each destination that has one."""
         self.deleted_vhosts: dict[str, None] = {}
         self.deleted_users: dict[str, None] = {}
@@ -103,7 +103,7 @@ class Hub:
         `deleted_vhosts` does the same for virtual hosts.
         """
         self.ended_guests: dict[HubSession, None] = {}
-        self.has_current_users = False
+        self.is_user_metadata_current = False
         """Whether the node's metadata about users has caught up since this hub started."""
 
     async def run_in_round(self, work: HubWork[ResultT], *, confirms: bool = False) -> ResultT:
@@ -130,15 +130,15 @@ class Hub:
 
     async def apply_batch(self, request: pb.TellRequest) -> pb.TellResponse:
         """Apply a batch of operations from a node or another hub."""
-        self._check_member(request.member)
-        await self.spill.apply_back_pressure()
+        self._check_node_registered(request.member)
+        await self.spiller.apply_back_pressure()
         return await self.run_in_round(
             operations.apply_batch(self.state, request, self._is_round_full)
         )
 
     async def poll_notifications(self, request: pb.ListenRequest) -> pb.ListenResponse:
         """Wait up to POLL_S for a node's next notifications, and return them."""
-        self._check_member(request.member)
+        self._check_node_registered(request.member)
         send_queue = self.state.send_queues[request.member]
         if request.generation > send_queue.generation:
             send_queue.generation = request.generation
@@ -149,7 +149,7 @@ class Hub:
             raise leader_unavailable_error("the node has given up on this call")
         return send_queue.take_response()
 
-    def _check_member(self, member: int) -> None:
+    def _check_node_registered(self, member: int) -> None:
         if member not in HUB_MEMBER_IDS and not self._mirror.has_member(member):
             raise leader_unavailable_error("the node is not a member of the messaging catalog")
 
@@ -163,9 +163,9 @@ class Hub:
         self, background_tasks: Iterable[Callable[[Hub], Coroutine[Any, Any, None]]]
     ) -> None:
         """Run rounds and background tasks until this is cancelled. The catalog must be current."""
-        self._take_over_routes()
+        self._reconcile_routes()
         self._tasks.start(self._sync_routes(), "routes of the hub")
-        for task in self.spill.background_tasks():
+        for task in self.spiller.background_tasks():
             self._tasks.start(task, "the hub's messages on disk")
         for each in background_tasks:
             self._tasks.start(each(self), "a duty of the hub")
@@ -182,7 +182,7 @@ class Hub:
         finally:
             self._has_ended = True
             self.changes.notify()
-            self._complete_jobs([None] * len(self._pending_work))
+            self._resolve_work_futures([None] * len(self._pending_work))
             await self._tasks.stop()
 
     async def _run_round(self) -> None:
@@ -196,7 +196,7 @@ class Hub:
         state.must_commit = False
         self._steps = 0
         limits = self._services.mailbox_limits()
-        state.mailboxes.limit_bytes, state.mailboxes.refuses_when_full, self.spill.is_enabled = (
+        state.mailboxes.limit_bytes, state.mailboxes.refuses_when_full, self.spiller.is_enabled = (
             limits
         )
         await self._run_steps(self._clean_up())
@@ -213,7 +213,7 @@ class Hub:
             await self._commit_until_done(change)
         for send_queue in state.send_queues.values():
             send_queue.mark_committed()
-        self._complete_jobs(results)
+        self._resolve_work_futures(results)
         while state.forwards.new_destinations:
             to = state.forwards.new_destinations.pop()
             forward = (
@@ -256,7 +256,7 @@ class Hub:
                 return
             await asyncio.sleep(RETRY_S)
 
-    def _complete_jobs(self, results: list[Any]) -> None:
+    def _resolve_work_futures(self, results: list[Any]) -> None:
         for result in results:
             if not (done := self._pending_work.popleft()[1]).done():
                 done.set_result(result)
@@ -276,16 +276,16 @@ class Hub:
         while self.ended_guests:
             if (guest := self.ended_guests.popitem()[0]) in state.guests:
                 yield from state.end(guest, leader_unavailable_error("the session has ended"))
-        state.subscriptions.watches.forget_unused()
+        state.subscriptions.retained_watches.forget_unused()
         for member, send_queue in list(state.send_queues.items()):
             if not (send_queue.is_hub or self._mirror.has_member(member)):
                 yield from state.remove_node(member, self._is_round_full)
-        while not self._is_round_full() and (row := state.rows.take_due()):
+        while not self._is_round_full() and (row := state.rows.take_due_row()):
             yield from state.handle_due_row(row)
 
     # Background tasks.
 
-    def _take_over_routes(self) -> None:
+    def _reconcile_routes(self) -> None:
         """Compare the catalog's bindings to this hub with the hub's subscriptions, after an election.
 
         Schedule the declaration of the missing bindings, and the removal of the unused ones.
@@ -301,7 +301,7 @@ class Hub:
         own = [
             each
             for each in entries
-            if isinstance(each, CatalogBinding) and hub_of(each) == self.number
+            if isinstance(each, CatalogBinding) and hub_of_destination(each) == self.number
         ]
         known = {(each.vhost, each.key): None for each in own}
         self._routes.schedule_removal(
@@ -312,7 +312,7 @@ class Hub:
     async def _sync_routes(self) -> None:
         """Keep sending this hub's route changes to the catalog."""
         for turn in count(step=2):
-            await self.changes.wait_until(lambda: self._routes.has_commands)
+            await self.changes.wait_until(lambda: self._routes.has_pending_changes)
             try:
                 errors = await self._apply_route_commands(
                     commands := self._routes.next_commands(), turn
@@ -333,7 +333,7 @@ class Hub:
         binding that is needed.
         """
         if self.number == CENTRAL_HUB:  # The central hub shares its term with the catalog.
-            outcomes = await self._catalog.execute_all(commands)
+            outcomes = await self._catalog_leader.execute_all(commands)
             await self._mirror.wait_for_version(self._replica.state.version)
             return outcomes
 
@@ -348,20 +348,22 @@ class Hub:
 
     async def _forward_to_hub(self, to: CatalogBinding) -> None:
         forwards = self.state.forwards
-        hub_client = self._hub_clients[hub_of(to)]
+        hub_client = self._hub_clients[hub_of_destination(to)]
 
         def finish(answer: pb.TellResponse) -> HubWork[pb.TellRequest | None]:
             refusals = {each.index: from_proto(each.error) for each in answer.results}
             if (yield from forwards.finish_batch(to, answer.taken, refusals, answer.position)):
-                return (yield from forwards.next_hub_request(to))
+                return (yield from forwards.next_batch_for_hub(to))
             return None
 
         with suppress(StreamlogError):  # The hub has ended.
-            request: pb.TellRequest | None = await self.run_in_round(forwards.next_hub_request(to))
+            request: pb.TellRequest | None = await self.run_in_round(
+                forwards.next_batch_for_hub(to)
+            )
             while request:
-                self.sending_since_ms[to] = self._clock.monotonic_ms()
+                self.forwarding_since_ms[to] = self._clock.monotonic_ms()
                 answer = await hub_client.forward_until_answered(request)
-                del self.sending_since_ms[to]
+                del self.forwarding_since_ms[to]
                 request = await self.run_in_round(finish(answer))
 
     async def _forward_to_destination(self, to: CatalogBinding) -> None:
@@ -370,8 +372,8 @@ class Hub:
         has_more = True
         with suppress(StreamlogError):  # The hub has ended.
             while has_more:
-                self.sending_since_ms[to] = self._clock.monotonic_ms()
-                producer_id, epoch = await self._epochs.allocate()
+                self.forwarding_since_ms[to] = self._clock.monotonic_ms()
+                producer_id, epoch = await self._producer_epochs.allocate()
                 stamp = BatchStamp(producer_id, epoch, await destinations.partition_count(to))
                 batch = await self.run_in_round(forwards.next_stamped_batch(to, stamp))
                 records = [each.message.record for each in batch]
@@ -379,7 +381,7 @@ class Hub:
                 refusals = await destinations.writer_for(to).store_stamped(records, stamp)
                 if to.kind == DELAY:
                     refusals = await self._retry_until_scheduled(to, records, dict(refusals))
-                del self.sending_since_ms[to]
+                del self.forwarding_since_ms[to]
                 has_more = await self.run_in_round(forwards.finish_batch(to, len(batch), refusals))
 
     async def _retry_until_scheduled(

@@ -60,7 +60,7 @@ class HubMailboxes:
         self._rows = rows
         self._send_queues = send_queues
         self._services = node
-        self._is_allowed = node.may_receive
+        self._may_receive = node.may_receive
         self.memory = SharedLimit(MEMORY_BYTES_MAX)
         self._packet_ids = range(1, GUEST_PACKET_IDS.start if rows.hub else PACKET_ID_MAX + 1)
         self.limit_bytes, self.refuses_when_full = 1 << 62, True
@@ -103,7 +103,7 @@ class HubMailboxes:
             elif isinstance(mailbox, SharedSubscription) and (
                 member := self._next_group_member(mailbox, _is_connected)
             ):
-                self._send_qos0(member.session, _copy_for_member(member, copy))
+                self._send_qos0(member.session, _delivery_for_group_member(member, copy))
         elif (is_checked and self.refuses_when_full) or not self._why_full(
             mailbox, copy.size_bytes + (0 if message.copy_count else message.size_bytes)
         ):
@@ -194,12 +194,12 @@ class HubMailboxes:
             self.chunks_to_read.pop(row, None)
             self._remove_chunk_from_totals(row)
         else:
-            self._unregister_copy(row)
+            self._unregister_delivery(row)
         if not mailbox.count:
             del self.non_empty[mailbox]
         self._rows.delete(row)
 
-    def _unregister_copy(self, copy: MailboxCopy) -> None:
+    def _unregister_delivery(self, copy: MailboxCopy) -> None:
         mailbox = copy.mailbox
         message = copy.message
         mailbox.count, mailbox.size_bytes = (
@@ -282,23 +282,23 @@ class HubMailboxes:
                 while mailbox.waiting and (
                     member := self._next_group_member(mailbox, _is_idle_with_room)
                 ):
-                    if (copy := self._first_copy(mailbox)) is None:
+                    if (copy := self._first_waiting_delivery(mailbox)) is None:
                         break
-                    self._assign_to_member(copy, member)
+                    self._assign_to_group_member(copy, member)
                     yield
                 mailbox.all_busy_at_ms = self._rows.now_ms
             return
         assert isinstance(mailbox, HubSession)
         while _has_in_flight_room(mailbox):
-            if mailbox.waiting and (copy := self._first_copy(mailbox)):
-                self._send_copy(mailbox, copy)
+            if mailbox.waiting and (copy := self._first_waiting_delivery(mailbox)):
+                self._send_delivery(mailbox, copy)
             elif mailbox.waiting or not (
-                mailbox.shared_subscriptions and self._take_from_shared(mailbox)
+                mailbox.shared_subscriptions and self._take_from_shared_subscription(mailbox)
             ):
                 return
             yield
 
-    def _first_copy(self, mailbox: Mailbox) -> MailboxCopy | None:
+    def _first_waiting_delivery(self, mailbox: Mailbox) -> MailboxCopy | None:
         """Return the first waiting delivery of a backlog.
 
         If that delivery is on disk, ask for it to be read, and return None.
@@ -308,12 +308,16 @@ class HubMailboxes:
         self.chunks_to_read[first] = None
         return None
 
-    def _take_from_shared(self, session: HubSession) -> bool:
+    def _take_from_shared_subscription(self, session: HubSession) -> bool:
         for group, member in session.shared_subscriptions.items():
-            if group.waiting and self._is_allowed(member) and (copy := self._first_copy(group)):
+            if (
+                group.waiting
+                and self._may_receive(member)
+                and (copy := self._first_waiting_delivery(group))
+            ):
                 # The session's shared subscriptions take turns.
                 session.shared_subscriptions[group] = session.shared_subscriptions.pop(group)
-                self._assign_to_member(copy, member)
+                self._assign_to_group_member(copy, member)
                 return True
         return False
 
@@ -322,20 +326,20 @@ class HubMailboxes:
     ) -> HubSubscription | None:
         for _ in range(len(group.members)):
             group.members.move_to_end(member := next(iter(group.members)))
-            if suits(member.session) and self._is_allowed(member):
+            if suits(member.session) and self._may_receive(member):
                 return member
         return None
 
-    def _assign_to_member(self, first: MailboxCopy, member: HubSubscription) -> None:
-        copy = _copy_for_member(member, first)
+    def _assign_to_group_member(self, first: MailboxCopy, member: HubSubscription) -> None:
+        copy = _delivery_for_group_member(member, first)
         if copy.qos:
             self._save_and_register(copy)
-            self._send_copy(member.session, copy)
+            self._send_delivery(member.session, copy)
         else:
             self._send_qos0(member.session, copy)
         self.delete(first)
 
-    def _send_copy(self, session: HubSession, copy: MailboxCopy) -> None:
+    def _send_delivery(self, session: HubSession, copy: MailboxCopy) -> None:
         """Queue a QoS 1 or 2 delivery for the client's node, after giving it a packet id if needed."""
         is_repeated = bool(copy.packet_id) and not copy.is_undelivered
         copy.is_undelivered = False
@@ -378,7 +382,7 @@ class HubMailboxes:
             self._services.count_messages("skipped", 1)
 
 
-def _copy_for_member(member: HubSubscription, copy: MailboxCopy) -> MailboxCopy:
+def _delivery_for_group_member(member: HubSubscription, copy: MailboxCopy) -> MailboxCopy:
     qos = min(copy.qos, member.qos)
     retain = copy.retain and member.retain_as_published
     return MailboxCopy(

@@ -34,7 +34,7 @@ def apply_batch(
     send_queue = state.send_queues[request.member]
     response = pb.TellResponse()
     edits = state.rows.edit_count
-    if request.batch <= (sender := send_queue.last_batch).batch:
+    if request.batch <= (sender := send_queue.last_applied_batch).batch:
         return pb.TellResponse.FromString(sender.response)
     if send_queue.is_hub:  # A hub repeats a batch without knowing whether an attempt was made.
         state.rows.save(sender)
@@ -140,7 +140,7 @@ def _apply_to_session(
             state.rows.save(copy)
             return {"existed": True}
         case "accept":
-            yield from state.forwards.accept_once(session, operation.accept)
+            yield from state.forwards.publish_exactly_once(session, operation.accept)
         case "release" if receipt := session.qos2_receipts.get(operation.release):
             state.forwards.delete_receipt(receipt)
             return {"existed": not receipt.refused}  # Some clients release a refused message, too.

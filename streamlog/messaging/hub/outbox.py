@@ -17,7 +17,7 @@ from typing import Final
 from streamlog.messaging.core import MessagingCore
 from streamlog.messaging.destinations import MESSAGE_OVERHEAD_BYTES
 from streamlog.messaging.hub.attachment import HubAttachment
-from streamlog.messaging.hub.directory import hub_of
+from streamlog.messaging.hub.directory import hub_of_destination
 from streamlog.messaging.hub.mailboxes import PACKET_ID_MAX
 from streamlog.messaging.v1 import hub_pb2 as pb
 from streamlog.messaging.writers import Refusals
@@ -40,10 +40,10 @@ class PublishOutbox:
         self._attachment = attachment
         self._waiting: deque[tuple[Callable[[], None], bool]] = deque()
         """Each entry has the function that sends some messages, and whether they need the home."""
-        self._waiting_for_home = self._in_flight = self._last_internal_id = 0
-        self._is_through_home = self._has_will = False
+        self._waiting_for_home_hub_count = self._in_flight_count = self._last_internal_packet_id = 0
+        self._sends_via_home_hub = self._has_will = False
         self._send_leave: Callable[[], None] | None = None
-        self.pending_accepts: dict[int, tuple[pb.Accept, list[AcceptCallback]]] = {}
+        self.pending_exactly_once: dict[int, tuple[pb.Accept, list[AcceptCallback]]] = {}
         """The Accept and the callbacks of each message for the home hub, by its packet id.
 
         An Accept with the token 0 has not been sent yet.
@@ -76,9 +76,9 @@ class PublishOutbox:
 
         def send() -> None:
             nonlocal waiting
-            waiting = len(records if self._is_through_home else hubs)
-            for to in () if self._is_through_home else hubs:
-                hub_client = self._hub_clients[hub_of(to)]
+            waiting = len(records if self._sends_via_home_hub else hubs)
+            for to in () if self._sends_via_home_hub else hubs:
+                hub_client = self._hub_clients[hub_of_destination(to)]
                 connection = (
                     self._attachment.connection_number
                     if hub_client is self._attachment.home_hub
@@ -87,14 +87,18 @@ class PublishOutbox:
                 hub_client.publish(
                     to, self._attachment.user, records, partial(stored, to), connection
                 )
-            for index, record in enumerate(records if self._is_through_home else ()):
-                self._last_internal_id = self._last_internal_id % _INTERNAL_PACKET_IDS + 1
-                accept = pb.Accept(packet_id=PACKET_ID_MAX + self._last_internal_id, record=record)
-                self.pending_accepts[accept.packet_id] = (
+            for index, record in enumerate(records if self._sends_via_home_hub else ()):
+                self._last_internal_packet_id = (
+                    self._last_internal_packet_id % _INTERNAL_PACKET_IDS + 1
+                )
+                accept = pb.Accept(
+                    packet_id=PACKET_ID_MAX + self._last_internal_packet_id, record=record
+                )
+                self.pending_exactly_once[accept.packet_id] = (
                     accept,
                     [partial(accepted, index, accept.packet_id)],
                 )
-                self._send_accept(accept)
+                self._send_exactly_once(accept)
 
         self._attachment.add_unanswered_bytes(size_bytes)
         self._enqueue(send, needs_home=hubs[0].kind == RETAINED)
@@ -104,7 +108,7 @@ class PublishOutbox:
 
         This first waits until the connection's earlier messages are stored. Raises StreamlogError.
         """
-        await self._destinations.changes.wait_until(lambda: not self._in_flight)
+        await self._destinations.changes.wait_until(lambda: not self._in_flight_count)
         # Each repetition of a retained message would reach the hubs that do not refuse it.
         for hub in self._hub_clients.directory.hub_numbers[1:] if to.kind == RETAINED else ():
             await self._attachment.call(
@@ -117,7 +121,7 @@ class PublishOutbox:
     def put_exactly_once(self, packet_id: int, record: bytes) -> None:
         """Send a QoS 2 message to the hub that stores the client's session, which routes it exactly once.
 
-        To learn the outcome, the caller adds a callback to the packet id's entry in `pending_accepts`.
+        To learn the outcome, the caller adds a callback to the packet id's entry in `pending_exactly_once`.
         """
 
         def accepted(_: StreamlogError | None) -> None:
@@ -125,9 +129,9 @@ class PublishOutbox:
             self._on_send_finished()
 
         accept = pb.Accept(packet_id=packet_id, record=record)
-        self.pending_accepts[packet_id] = accept, [accepted]
+        self.pending_exactly_once[packet_id] = accept, [accepted]
         self._attachment.add_unanswered_bytes(len(record))
-        self._enqueue(partial(self._send_accept, accept), needs_home=True)
+        self._enqueue(partial(self._send_exactly_once, accept), needs_home=True)
 
     def close(self, leave: Callable[[], None], *, has_will: bool) -> None:
         """Call `leave`, which disconnects the session, once it cannot overtake a published message.
@@ -141,19 +145,19 @@ class PublishOutbox:
 
     def _fail_unanswered(self) -> None:
         """Fail the messages that the session's hub has not answered, because the connection is closed."""
-        offered = [key for key, (accept, _) in self.pending_accepts.items() if accept.token]
-        for _, callbacks in list(map(self.pending_accepts.pop, offered)):
+        offered = [key for key, (accept, _) in self.pending_exactly_once.items() if accept.token]
+        for _, callbacks in list(map(self.pending_exactly_once.pop, offered)):
             callbacks[0](leader_unavailable_error("the connection is closed"))
 
     def _enqueue(self, send: Callable[[], None], *, needs_home: bool) -> None:
         needs_home &= self._attachment.is_spread or len(self._hub_clients.directory.hub_numbers) > 1
         self._waiting.append((send, needs_home))
         if needs_home:
-            self._waiting_for_home += 1
+            self._waiting_for_home_hub_count += 1
         self._send_waiting()
 
     def _on_send_finished(self) -> None:
-        self._in_flight -= 1
+        self._in_flight_count -= 1
         self._send_waiting()
 
     def _send_waiting(self) -> None:
@@ -163,19 +167,19 @@ class PublishOutbox:
         while messages are in flight on the other path.
         """
         while self._waiting:
-            through_home = self._waiting_for_home > 0 or (
-                self._is_through_home and not self._attachment.is_connected
+            through_home = self._waiting_for_home_hub_count > 0 or (
+                self._sends_via_home_hub and not self._attachment.is_connected
             )
-            if self._in_flight and through_home != self._is_through_home:
+            if self._in_flight_count and through_home != self._sends_via_home_hub:
                 return
             send, needs_home = self._waiting.popleft()
             if needs_home:
-                self._waiting_for_home -= 1
-            self._in_flight += 1
-            self._is_through_home = through_home
+                self._waiting_for_home_hub_count -= 1
+            self._in_flight_count += 1
+            self._sends_via_home_hub = through_home
             send()
-        is_overtaking = self._has_will and self._attachment.is_spread and self._in_flight
-        if (leave := self._send_leave) and (self._is_through_home or not is_overtaking):
+        is_overtaking = self._has_will and self._attachment.is_spread and self._in_flight_count
+        if (leave := self._send_leave) and (self._sends_via_home_hub or not is_overtaking):
             self._send_leave = None
             leave()
             self._fail_unanswered()
@@ -184,11 +188,11 @@ class PublishOutbox:
 
     def resend_unanswered(self) -> None:
         """Resend the messages that the session's hub has not answered, as answers may have been lost."""
-        for accept, _ in self.pending_accepts.values():
+        for accept, _ in self.pending_exactly_once.values():
             if accept.token:
-                self._send_accept(accept)
+                self._send_exactly_once(accept)
 
-    def _send_accept(self, accept: pb.Accept) -> None:
+    def _send_exactly_once(self, accept: pb.Accept) -> None:
         """Ask the session's hub to publish a message exactly once.
 
         Each attempt has a new token, so that the answers to earlier attempts are ignored.
@@ -197,19 +201,19 @@ class PublishOutbox:
 
         def answered(result: pb.Result) -> None:
             if result.HasField("error"):
-                self.on_accept_result(
+                self.on_exactly_once_result(
                     pb.Notice(packet_id=accept.packet_id, token=token, error=result.error)
                 )
 
         self._attachment.submit(self._attachment.home_hub, answered, accept=accept)
 
-    def on_accept_result(self, notification: pb.Notice) -> None:
+    def on_exactly_once_result(self, notification: pb.Notice) -> None:
         """Pass the hub's result for an exactly-once publish to its callbacks.
 
         The result of any attempt but the latest is ignored.
         """
-        accept, callbacks = self.pending_accepts.get(notification.packet_id, (None, []))
+        accept, callbacks = self.pending_exactly_once.get(notification.packet_id, (None, []))
         if accept is not None and accept.token == notification.token:
-            del self.pending_accepts[notification.packet_id]
+            del self.pending_exactly_once[notification.packet_id]
             for done in callbacks:
                 done(from_proto(notification.error) if notification.HasField("error") else None)

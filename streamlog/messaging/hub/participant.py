@@ -25,15 +25,15 @@ class HubParticipant:
     def __init__(
         self, runner: HubRunner, calls: PartitionLeaderCalls, transactions: InternalTransactions
     ) -> None:
-        self._runner = runner
+        self._hub_runner = runner
         self._transactions = transactions
         transactions.participants[MESSAGING_TOPIC] = transactions.participants[SESSIONS_TOPIC] = (
             self
         )
-        calls.register("StageAtHub", pb.StageRequest, self._serve_stage)
+        calls.register("StageAtHub", pb.StageRequest, self._serve_stage_request)
 
-    async def _serve_stage(self, at: LocalPartition, request: pb.StageRequest) -> pb.Result:
-        hub = self._runner.running_hub(at)
+    async def _serve_stage_request(self, at: LocalPartition, request: pb.StageRequest) -> pb.Result:
+        hub = self._hub_runner.running_hub(at)
         serial = await self._transactions.join(at, request.writer)
         outcome = await hub.run_in_round(
             hub.state.transactions.stage(request, serial), confirms=True
@@ -43,15 +43,15 @@ class HubParticipant:
         return pb.Result(number=outcome)
 
     async def apply_marker(self, at: LocalPartition, marker: MarkerRequest) -> None:
-        hub = self._runner.running_hub(at)
+        hub = self._hub_runner.running_hub(at)
         work = hub.state.transactions.end(
             marker.producer_id, marker.serial, commit=marker.committed
         )
         await hub.run_in_round(work, confirms=True)
 
     def staged_transactions(self) -> Iterator[StagedTransaction]:
-        for hub in self._runner.hubs.values():
-            at = self._runner.directory.known_partition_of(hub.number)
+        for hub in self._hub_runner.hubs.values():
+            at = self._hub_runner.directory.known_partition_of(hub.number)
             assert at is not None
             for producer_id, (name, row) in hub.state.transactions.staged.items():
                 yield StagedTransaction(at, name, producer_id, row.serial)

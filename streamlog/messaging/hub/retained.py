@@ -41,7 +41,7 @@ class RetainedMessages:
         growth = new.message.size_bytes - (old.message.size_bytes if old else 0)
         if growth > 0 and not self.memory.may_take(new.user, growth):
             why = f"the retained messages have reached their limit of {self.memory.limit:,} bytes"
-            raise StreamlogError(Reason.HUB_FULL, why + self.memory.explain_refusal(new.user))
+            raise StreamlogError(Reason.HUB_FULL, why + self.memory.describe_user_share(new.user))
         if old:
             self.delete(old)
         self._rows.save(new)

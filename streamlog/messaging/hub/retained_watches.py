@@ -34,8 +34,8 @@ class RetainedWatches:
     def __init__(self, rows: HubRows) -> None:
         self._rows = rows
         self.by_route: dict[RouteKey, dict[HubSession, _RetainedUpdates]] = {}
-        self._patterns: dict[HubSession, dict[str, None]] = {}
-        self._fetched: dict[int, HubMessage] = {}
+        self._patterns_by_session: dict[HubSession, dict[str, None]] = {}
+        self._fetched_messages: dict[int, HubMessage] = {}
         """The latest messages by their numbers at the central hub, so that sessions share them."""
 
     def begin(self, session: HubSession, pattern: str) -> None:
@@ -44,7 +44,7 @@ class RetainedWatches:
         Every node must already route the pattern's messages to this hub.
         """
         self.by_route.setdefault((session.vhost, pattern), {})[session] = {}
-        self._patterns.setdefault(session, {})[pattern] = None
+        self._patterns_by_session.setdefault(session, {})[pattern] = None
 
     def record_update(
         self, routes: Iterable[RouteKey], key: str, position: int, new: HubRetainedMessage | None
@@ -80,10 +80,10 @@ class RetainedWatches:
 
     def _deduplicate(self, number: int, new: HubMessage) -> HubMessage:
         """Return the stored copy of a fetched retained message if this hub has one, or else `new`."""
-        known = self._fetched.get(number)
+        known = self._fetched_messages.get(number)
         if known and self._rows.by_number.get(known.number) is known:
             return known
-        self._fetched[number] = new
+        self._fetched_messages[number] = new
         return new
 
     def end(self, session: HubSession, pattern: str | None = None) -> list[RouteKey]:
@@ -91,19 +91,23 @@ class RetainedWatches:
 
         Return the virtual host and the pattern of each recording that has ended.
         """
-        patterns = self._patterns.get(session, {})
+        patterns = self._patterns_by_session.get(session, {})
         routes = [(session.vhost, each) for each in patterns if pattern in (None, each)]
         for route in routes:
             del self.by_route[route][session], patterns[route[1]]
             if not self.by_route[route]:
                 del self.by_route[route]
         if not patterns:
-            self._patterns.pop(session, None)
+            self._patterns_by_session.pop(session, None)
         return routes
 
     def forget_unused(self) -> None:
         """Remove the cached retained messages that no subscriber's backlog holds any longer."""
-        if self._fetched:
+        if self._fetched_messages:
             rows = self._rows.by_number
-            held = [each for each in self._fetched.items() if rows.get(each[1].number) is each[1]]
-            self._fetched = dict(held[-FETCHED_MESSAGES_MAX:])
+            held = [
+                each
+                for each in self._fetched_messages.items()
+                if rows.get(each[1].number) is each[1]
+            ]
+            self._fetched_messages = dict(held[-FETCHED_MESSAGES_MAX:])

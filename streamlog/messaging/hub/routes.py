@@ -37,9 +37,9 @@ class HubRoutes:
     """
 
     def __init__(self, hub: int, used: Collection[RouteKey]) -> None:
-        self._used = used
-        self._binding = subscribers_binding(hub)._replace(source=TOPIC_EXCHANGE)
-        self._declared: dict[RouteKey, StreamlogError | None] = {}
+        self._routes_in_use = used
+        self._binding_template = subscribers_binding(hub)._replace(source=TOPIC_EXCHANGE)
+        self._declared_routes: dict[RouteKey, StreamlogError | None] = {}
         """The routes that every node has.
 
         The value is the error if the catalog has lately refused one.
@@ -50,7 +50,7 @@ class HubRoutes:
         self._to_delete: dict[RouteKey, None] = {}
 
     @property
-    def has_commands(self) -> bool:
+    def has_pending_changes(self) -> bool:
         """Whether any of the hub's bindings wait to be declared in the catalog, or deleted from it."""
         return bool(self.to_declare or self._to_delete)
 
@@ -64,11 +64,11 @@ class HubRoutes:
 
         If the pattern has no binding yet, one is scheduled for declaration, and the error is retriable.
         """
-        if route not in self._declared:
+        if route not in self._declared_routes:
             if len(self.to_declare) < PENDING_DECLARES_MAX:
                 self.to_declare.setdefault(route, user)
             raise leader_unavailable_error("not all nodes know of the subscription yet")
-        if refusal := self._declared[route]:
+        if refusal := self._declared_routes[route]:
             raise refusal.with_traceback(None)
 
     def schedule_removal(self, routes: Iterable[RouteKey], now_ms: int) -> None:
@@ -79,7 +79,9 @@ class HubRoutes:
 
     def forget_vhost(self, vhost: str) -> None:
         """Forget the bindings of a deleted virtual host, which the catalog has already removed."""
-        self._declared = {key: each for key, each in self._declared.items() if key[0] != vhost}
+        self._declared_routes = {
+            key: each for key, each in self._declared_routes.items() if key[0] != vhost
+        }
 
     def expire_unused(self, now_ms: int) -> None:
         """Schedule the deletion of the bindings that have had no subscription for long enough.
@@ -90,8 +92,8 @@ class HubRoutes:
             if abs(now_ms - since_ms) < UNUSED_ROUTE_KEPT_MS:
                 return
             del self._unused_since_ms[route]
-            if route not in self._used:
-                self._declared.pop(route, None)
+            if route not in self._routes_in_use:
+                self._declared_routes.pop(route, None)
                 self._to_delete[route] = None
 
     def next_commands(self) -> list[tuple[pb.Action, CatalogBinding]]:
@@ -104,7 +106,7 @@ class HubRoutes:
             (pb.ACTION_DECLARE, *each) for each in islice(self.to_declare.items(), COMMANDS_MAX)
         ]
         return [
-            (action, self._binding._replace(vhost=vhost, key=pattern, owner=user))
+            (action, self._binding_template._replace(vhost=vhost, key=pattern, owner=user))
             for action, (vhost, pattern), user in deleted + wanted
         ]
 
@@ -120,5 +122,5 @@ class HubRoutes:
         self._to_delete.pop(route := (binding.vhost, binding.key), None)
         if action == pb.ACTION_DECLARE:
             del self.to_declare[route]
-            self._declared[route] = error
+            self._declared_routes[route] = error
             self.schedule_removal([route], now_ms)

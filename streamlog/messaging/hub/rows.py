@@ -34,7 +34,7 @@ class HubRow:
 
     number: int = 0
     due_ms: int = 0
-    """When `HubRows.take_due` returns the row, on the wall clock, or 0 for never."""
+    """When `HubRows.take_due_row` returns the row, on the wall clock, or 0 for never."""
 
 
 @dataclass(slots=True, eq=False)
@@ -321,7 +321,7 @@ class HubRows:
         self._last_number += 1
         return self._last_number
 
-    def mark_spread(self) -> None:
+    def mark_sessions_spread(self) -> None:
         """Record that sessions are spread over several hubs."""
         if not self.is_spread:
             self.is_spread = True
@@ -368,14 +368,14 @@ class HubRows:
                 self.delete(row.message)
 
     def set_timer(self, row: HubRow, due_ms: int) -> None:
-        """Set the time at which `take_due` returns a saved row. A time of 0 cancels the timer."""
+        """Set the time at which `take_due_row` returns a saved row. A time of 0 cancels the timer."""
         if row.due_ms:
             self._timers.remove((row.due_ms, row.number))
         if due_ms:
             self._timers.add((due_ms, row.number))
         row.due_ms = due_ms
 
-    def take_due(self) -> HubRow | None:
+    def take_due_row(self) -> HubRow | None:
         """Return the next row whose timer is due, and clear that timer."""
         if not self._timers or self._timers[0][0] > self.now_ms:
             return None

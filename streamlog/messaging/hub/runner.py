@@ -13,7 +13,12 @@ from streamlog.messaging.catalog.leader import CatalogReplica, CatalogReplicas
 from streamlog.messaging.catalog.mirror import CatalogMirror
 from streamlog.messaging.catalog.topology import Topology
 from streamlog.messaging.destinations import DestinationWriters
-from streamlog.messaging.guard import BINDING_KEY, check_destination, check_owner, check_owner_key
+from streamlog.messaging.guard import (
+    BINDING_KEY,
+    check_destination,
+    check_owner_permission,
+    check_user_may_send_to_key,
+)
 from streamlog.messaging.hub.hub_client import HubClients
 from streamlog.messaging.hub.leader import Hub
 from streamlog.messaging.hub.rows import (
@@ -93,15 +98,15 @@ class HubRunner:
             pb.ListenRequest,
             lambda at, r: self.running_hub(at).poll_notifications(r),
         )
-        calls.register("ReadRetained", pb.ReadRetainedRequest, self._serve_read_retained)
+        calls.register("ReadRetained", pb.ReadRetainedRequest, self._serve_retained_page)
 
     def running_hub(self, at: LocalPartition) -> Hub:
         """Return a partition's hub. Raises LEADER_NOT_AVAILABLE unless it runs on this node."""
-        if (hub := self.hubs.get(self.directory.hub_at(at))) is None:
+        if (hub := self.hubs.get(self.directory.hub_number_of_partition(at))) is None:
             raise leader_unavailable_error("the messaging hub is starting")
         return hub
 
-    async def _serve_read_retained(
+    async def _serve_retained_page(
         self, at: LocalPartition, request: pb.ReadRetainedRequest
     ) -> pb.RetainedPage:
         hub = self.running_hub(at)
@@ -112,7 +117,7 @@ class HubRunner:
         mirror = self._mirror
         stored = replica.state
         number = replica.hub
-        parts = stored, replica.version_min, self._clock.wall_ms(), number
+        parts = stored, replica.next_version_min, self._clock.wall_ms(), number
         state = await self._worker.run(lambda: HubState(HubRows(*parts), self))
         await mirror.changes.wait_until(
             lambda: mirror.is_current and mirror.version >= stored.version
@@ -149,7 +154,9 @@ class HubRunner:
                 self._permission_cache.clear()
             owned = CatalogQueue(session.vhost, "", owner=session.user, owner_roles=session.roles)
             try:
-                check_owner(self._view, owned, "take from", BINDING_KEY, subscription.pattern)
+                check_owner_permission(
+                    self._view, owned, "take from", BINDING_KEY, subscription.pattern
+                )
             except StreamlogError:
                 self._permission_cache[key] = False
         return self._permission_cache.setdefault(key, True)
@@ -163,12 +170,12 @@ class HubRunner:
         if (
             node := self._mirror.caller.node
             if self._disk_space.is_full
-            else self._blocking_full_node(hub)
+            else self._node_with_blocking_full_disk(hub)
         ):
             why = f"the disk of node {node}, which keeps the sessions, is full"
             raise StreamlogError(Reason.HUB_FULL, why, retry_after_ms=1_000)
 
-    def _blocking_full_node(self, hub: int) -> int:
+    def _node_with_blocking_full_disk(self, hub: int) -> int:
         """Return the id of a node whose full disk keeps a majority of the hub's replicas from writing.
 
         Return 0 if a majority has free space.
@@ -179,12 +186,12 @@ class HubRunner:
             return 0
         nodes = partition.node_ids  # This node has room, whatever it has last reported.
         others = [each for each in nodes if each != mirror.caller.node]
-        if 2 * (1 + len(mirror.nodes_with_room.intersection(others))) > len(nodes):
+        if 2 * (1 + len(mirror.nodes_with_disk_space.intersection(others))) > len(nodes):
             return 0
         return next((each for each in others if each in mirror.full_nodes), 0)
 
     def check_may_publish(self, session: HubSession, key: str) -> None:
-        check_owner_key(self._view, session.vhost, session.user, session.roles, key)
+        check_user_may_send_to_key(self._view, session.vhost, session.user, session.roles, key)
 
     def check_destination(self, to: CatalogBinding) -> None:
         check_destination(self._view, to)
@@ -194,7 +201,7 @@ class HubRunner:
 
     def mailbox_limits(self) -> MailboxLimits:
         now = self._settings.current
-        has_disk = self._view.has_version(VERSION_WITH_MAILBOXES_ON_DISK)
+        has_disk = self._view.has_cluster_version(VERSION_WITH_MAILBOXES_ON_DISK)
         size_bytes = now.mqtt_backlog_max_bytes
         size_bytes = size_bytes if has_disk else min(size_bytes, IN_MEMORY_BYTES_MAX)
         return MailboxLimits(size_bytes, now.mqtt_backlog_overflow == "refuse", has_disk)

@@ -31,7 +31,7 @@ class NodeSendQueue:
     """
 
     def __init__(self, sender: LastAppliedBatch) -> None:
-        self.last_batch = sender
+        self.last_applied_batch = sender
         self.generation = 0
         self.is_hub = sender.member in HUB_MEMBER_IDS
         self.sessions: dict[int, HubSession] = {}
@@ -60,7 +60,7 @@ class NodeSendQueue:
         """Allow the queued notifications to be sent, because the changes behind them are committed."""
         self.committed_count = len(self._notifications)
 
-    def drop_unacknowledged(self) -> None:
+    def drop_qos_deliveries(self) -> None:
         """Forget the QoS 1 and 2 deliveries, because they are about to be sent again in order."""
         self._notifications = deque(each for each in self._notifications if not each[2].get("copy"))
         self._size_bytes = sum([size for _, size, _ in self._notifications])
@@ -92,10 +92,11 @@ class NodeSendQueues(dict[int, NodeSendQueue]):
     """
 
     def __init__(self) -> None:
-        self.former_batches: dict[int, LastAppliedBatch] = {}
+        self.last_batches_of_departed: dict[int, LastAppliedBatch] = {}
         """The last applied batch of each process that has left the catalog, to recognize a repetition."""
 
     def __missing__(self, member: int) -> NodeSendQueue:
         return self.setdefault(
-            member, NodeSendQueue(self.former_batches.pop(member, LastAppliedBatch(member)))
+            member,
+            NodeSendQueue(self.last_batches_of_departed.pop(member, LastAppliedBatch(member))),
         )

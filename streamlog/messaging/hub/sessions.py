@@ -97,7 +97,7 @@ class HubState:
             case HubTransaction():
                 self.transactions.register_row(row)
             case LastAppliedBatch():
-                self.send_queues[row.member].last_batch = row
+                self.send_queues[row.member].last_applied_batch = row
             case HubSession():
                 if row.vhost not in self.by_vhost:
                     self.by_vhost[row.vhost] = SortedDict()
@@ -133,7 +133,7 @@ class HubState:
         rows = self.rows
         session = self.find_session(request.session)
         if request.is_spread:
-            rows.mark_spread()
+            rows.mark_sessions_spread()
         is_closed = rows.is_spread and rows.hub == CENTRAL_HUB and not requested.guest_key
         if is_closed and (session is None or session.guest_key):
             return {"is_elsewhere": True, "existed": bool(self.session_count)}
@@ -144,7 +144,7 @@ class HubState:
             requested.ticket < session.ticket
             if requested.guest_key
             else connection < session.connection
-            if session.member == send_queue.last_batch.member
+            if session.member == send_queue.last_applied_batch.member
             else requested_at_ms < session.connected_at_ms <= rows.now_ms
         ):
             raise taken_over  # The client gave up on this attempt, and has connected again.
@@ -154,7 +154,7 @@ class HubState:
         if growth > 0 and not self.session_shares.may_take(requested.user, growth):
             why = f"the session's partition has reached its limit of {self.session_shares.limit:,} client sessions"
             raise StreamlogError(
-                Reason.HUB_FULL, why + self.session_shares.explain_refusal(requested.user)
+                Reason.HUB_FULL, why + self.session_shares.describe_user_share(requested.user)
             )
         if (
             session
@@ -180,7 +180,7 @@ class HubState:
             session.last_packet_id = 0
             session.guest_key = requested.guest_key
             self.register_row(session)
-        session.member = send_queue.last_batch.member
+        session.member = send_queue.last_applied_batch.member
         session.connection = connection
         session.connected_at_ms = requested_at_ms
         session.roles = tuple(requested.roles)
@@ -209,7 +209,7 @@ class HubState:
 
     def resend_in_flight(self, send_queue: NodeSendQueue) -> HubWork[None]:
         """Resend the unacknowledged deliveries of all sessions on a node that may have missed some."""
-        send_queue.drop_unacknowledged()
+        send_queue.drop_qos_deliveries()
         for session in send_queue.sessions.values():
             self.mailboxes.requeue_in_flight(session)
             yield from self.mailboxes.send_waiting(session)
@@ -262,7 +262,7 @@ class HubState:
             if receipt.packet_id > PACKET_ID_MAX:
                 self.forwards.delete_receipt(receipt)
         self.subscriptions.routes.schedule_removal(
-            self.subscriptions.watches.end(session), self.rows.now_ms
+            self.subscriptions.retained_watches.end(session), self.rows.now_ms
         )
         session.member = 0
         session.connection = 0
@@ -293,7 +293,9 @@ class HubState:
                     yield from self.mailboxes.send_waiting(row.mailbox)
             case HubRetainedMessage():
                 self.retained.delete(row)
-            case LastAppliedBatch() if self.send_queues.former_batches.pop(row.member, None):
+            case LastAppliedBatch() if self.send_queues.last_batches_of_departed.pop(
+                row.member, None
+            ):
                 self.rows.delete(row)
             case Qos2Receipt() | HubTransaction() if row.forwards or (
                 isinstance(row, HubTransaction) and row.staged
@@ -315,8 +317,8 @@ class HubState:
             if is_full():
                 return
             yield from self.disconnect(session, lost)
-        if (sender := self.send_queues.pop(member).last_batch).number:
-            self.send_queues.former_batches[member] = sender
+        if (sender := self.send_queues.pop(member).last_applied_batch).number:
+            self.send_queues.last_batches_of_departed[member] = sender
             self.rows.set_timer(sender, self.rows.now_ms + FORMER_BATCH_KEPT_MS)
 
     def remove_user(self, user: str) -> HubWork[None]:

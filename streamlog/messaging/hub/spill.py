@@ -62,7 +62,7 @@ class MailboxLog:
     ) -> None:
         self.topic = topic
         self.topic_access = access
-        self._epochs = epochs
+        self._producer_epochs = epochs
         self._clock = clock
         self._partition_number = number
         self._write_lock = asyncio.Lock()
@@ -97,7 +97,7 @@ class MailboxLog:
 
     async def _append(self, batch: list[Record]) -> range:
         async with self._write_lock:  # A later epoch must not overtake this one.
-            producer_id, epoch = await self._epochs.allocate()
+            producer_id, epoch = await self._producer_epochs.allocate()
             request = AppendRequest(
                 producer_id=producer_id, epoch=epoch, records={"records": batch}
             )
@@ -153,11 +153,11 @@ class MailboxSpiller:
         self._log = log
         self._check_disk = check_disk
         self._mailboxes = hub.state.mailboxes
-        self._chunks = hub.state.chunks
+        self._chunk_packer = hub.state.chunks
         self.is_enabled = self._is_writing = False
-        self._trimmed_to = self._lowest_used_bytes = 0
+        self._trimmed_to_offset = self._lowest_used_bytes = 0
         """The least memory that the mailboxes have used since they were last written to disk."""
-        self._write_events = 1
+        self._write_counter = 1
         """A counter that rises with each write. It is 0 while the log is known to be empty."""
 
     def background_tasks(self) -> Sequence[Coroutine[Any, Any, None]]:
@@ -168,10 +168,10 @@ class MailboxSpiller:
         """Delay new work while messages arrive faster than they are written to disk."""
         if self._is_writing:
             await self._hub.changes.wait_until(
-                lambda: not self._is_writing or self._growth_ratio() < 2, BACK_PRESSURE_S_MAX
+                lambda: not self._is_writing or self._memory_growth_ratio() < 2, BACK_PRESSURE_S_MAX
             )
 
-    def _growth_ratio(self) -> float:
+    def _memory_growth_ratio(self) -> float:
         """Return the growth of the backlogs' memory use, as a ratio. At 1, a write to disk is due."""
         memory = self._mailboxes.memory
         self._lowest_used_bytes = floor = min(self._lowest_used_bytes, memory.used)
@@ -183,7 +183,7 @@ class MailboxSpiller:
     async def _write_loop(self) -> None:
         while True:
             await self._hub.changes.wait_until(
-                lambda: self.is_enabled and self._growth_ratio() >= 1
+                lambda: self.is_enabled and self._memory_growth_ratio() >= 1
             )
             self._is_writing = True
             try:
@@ -200,26 +200,26 @@ class MailboxSpiller:
         while remaining:
             self._check_disk()
             mailboxes, messages = await self._hub.run_in_round(
-                self._chunks.take_unwritten(remaining)
+                self._chunk_packer.take_unwritten_messages(remaining)
             )
-            self._write_events += 1
+            self._write_counter += 1
             records = (to_mailbox_record(m.number, m.record, m.expires_at_ms) for m in messages)
             for message, offset in zip(messages, await self._log.write(records), strict=True):
                 message.offset = offset
                 message.is_counted_on_disk = False
-            self._write_events += 1
-            await self._hub.run_in_round(self._chunks.pack(mailboxes))
+            self._write_counter += 1
+            await self._hub.run_in_round(self._chunk_packer.pack(mailboxes))
         self._lowest_used_bytes = memory.used
 
     async def _read_loop(self) -> None:
         while True:
             await self._hub.changes.wait_until(lambda: self._mailboxes.chunks_to_read)
-            if not (chunks := self._chunks.next_to_read()):
+            if not (chunks := self._chunk_packer.next_chunks_to_read()):
                 await asyncio.sleep(RETRY_S if self._mailboxes.chunks_to_read else 0)
                 continue
             try:
                 records = await self._log.read(e.offset for each in chunks.values() for e in each)
-                await self._hub.run_in_round(self._chunks.unpack(chunks, records))
+                await self._hub.run_in_round(self._chunk_packer.unpack(chunks, records))
             except StreamlogError as error:
                 await self._log.back_off(error)
 
@@ -233,22 +233,22 @@ class MailboxSpiller:
         writes = 0
         log = self._log
         while True:
-            await self._hub.changes.wait_until(lambda: self._write_events and log.exists)
+            await self._hub.changes.wait_until(lambda: self._write_counter and log.exists)
             await asyncio.sleep(TRIM_INTERVAL_S)
             with suppress(StreamlogError):
                 await self._trim(end)
                 if (
-                    writes == self._write_events
+                    writes == self._write_counter
                     and not self._mailboxes.chunks
-                    and self._trimmed_to >= end
+                    and self._trimmed_to_offset >= end
                 ):
-                    self._write_events = 0
-                writes = self._write_events
+                    self._write_counter = 0
+                writes = self._write_counter
                 bounds = await log.topic_access.bounds(await log.partition())
                 end = bounds.end
                 moved = dict[int, int]()
                 while self._has_too_much_garbage(bounds.size_bytes) and (
-                    chunks := self._chunks.oldest_chunks(end)
+                    chunks := self._chunk_packer.oldest_chunks(end)
                 ):
                     self._check_disk()
                     await self._rewrite_chunks(chunks, moved, end)
@@ -264,13 +264,13 @@ class MailboxSpiller:
         return size_bytes > allowed_bytes
 
     async def _trim(self, end: int) -> None:
-        if self._chunks.first_needed_offset(end) > self._trimmed_to:
+        if self._chunk_packer.first_needed_offset(end) > self._trimmed_to_offset:
             # A deposed hub would not know the chunks of its successor.
             start = await self._hub.run_in_round(
-                self._chunks.release_unneeded_records(end), confirms=True
+                self._chunk_packer.release_unneeded_records(end), confirms=True
             )
             await self._log.topic_access.trim(await self._log.partition(), start)
-            self._trimmed_to = start
+            self._trimmed_to_offset = start
 
     async def _rewrite_chunks(
         self, chunks: list[MailboxChunk], moved: dict[int, int], end: int
@@ -301,4 +301,4 @@ class MailboxSpiller:
             disk_bytes = sum([len(each.value) + RECORD_OVERHEAD_BYTES for each in own])
             # A lost record gets the offset of another one, whose key shows the loss.
             renewed = [each._replace(offset=moved.get(each.offset, end)) for each in entries]
-            yield from self._chunks.relocate(chunk, renewed, disk_bytes)
+            yield from self._chunk_packer.update_chunk_offsets(chunk, renewed, disk_bytes)

@@ -13,7 +13,7 @@ from sortedcontainers import SortedDict
 
 from streamlog.messaging.catalog.topology import Topology
 from streamlog.messaging.hub import mailboxes
-from streamlog.messaging.hub.directory import CENTRAL_HUB, hub_of
+from streamlog.messaging.hub.directory import CENTRAL_HUB, hub_of_destination
 from streamlog.messaging.hub.mailboxes import HubMailboxes
 from streamlog.messaging.hub.retained import RetainedMessages
 from streamlog.messaging.hub.retained_watches import RetainedWatches
@@ -90,9 +90,9 @@ class HubSubscriptions:
         self.by_route: dict[RouteKey, dict[HubSubscription | SharedSubscription, None]] = {}
         self.shared: SortedDict[tuple[str, str, str], SharedSubscription] = SortedDict()
         """The shared subscriptions, by their virtual host, pattern and name."""
-        self.watches = RetainedWatches(rows)
+        self.retained_watches = RetainedWatches(rows)
         self.routes = HubRoutes(
-            rows.hub, ChainMap[RouteKey, Any](self.by_route, self.watches.by_route)
+            rows.hub, ChainMap[RouteKey, Any](self.by_route, self.retained_watches.by_route)
         )
 
     def register_row(self, row: HubSubscription | SharedSubscription) -> None:
@@ -127,14 +127,14 @@ class HubSubscriptions:
             if self._rows.hub == CENTRAL_HUB:
                 retained = self.retained.matching(session.vhost, new.pattern)
             elif page is None:
-                self.watches.begin(session, new.pattern)
+                self.retained_watches.begin(session, new.pattern)
                 return False
             else:
-                retained = self.watches.merge_with_page(session, new.pattern, page)
+                retained = self.retained_watches.merge_with_page(session, new.pattern, page)
                 new.retained_position = page.position
         if is_complete := not (page and page.after):
             self._save_subscription(new, known)
-            self.watches.end(session, new.pattern)
+            self.retained_watches.end(session, new.pattern)
         yield from (
             self.mailboxes.send_waiting(session)
             if new.group
@@ -175,7 +175,9 @@ class HubSubscriptions:
             raise StreamlogError(Reason.HUB_FULL, why)
         if not self.shares.may_take(session.user):
             why = f"the session's partition has reached its limit of {self.shares.limit:,} subscriptions"
-            raise StreamlogError(Reason.HUB_FULL, why + self.shares.explain_refusal(session.user))
+            raise StreamlogError(
+                Reason.HUB_FULL, why + self.shares.describe_user_share(session.user)
+            )
         if not self._services.may_receive(new):
             raise leader_unavailable_error("the nodes do not agree on the user's permissions yet")
         self.routes.require((session.vhost, new.pattern), session.user)
@@ -249,7 +251,7 @@ class HubSubscriptions:
             if ttl_ms < 0:
                 return qos
             message.expires_at_ms = min(self._rows.now_ms + ttl_ms, _TIME_MS_MAX)
-        copies = yield from self._make_copies(vhost, user, envelope, message)
+        copies = yield from self._make_deliveries(vhost, user, envelope, message)
         if qos and if_full == "refuse":
             self.mailboxes.check_room(copies)
         if retain:
@@ -264,9 +266,9 @@ class HubSubscriptions:
         self, vhost: str, key: str, position: int, new: HubRetainedMessage | None
     ) -> None:
         if self._rows.hub != CENTRAL_HUB:
-            if self.watches.by_route:
+            if self.retained_watches.by_route:
                 routes = [(vhost, each.key) for each in self.matching_routes(vhost, key)]
-                self.watches.record_update(routes, key, position, new)
+                self.retained_watches.record_update(routes, key, position, new)
         elif new:
             self.retained.put(new)
         elif old := self.retained.get(vhost, key):
@@ -274,12 +276,12 @@ class HubSubscriptions:
 
     def check_room(self, vhost: str, user: str, data: bytes) -> HubWork[None]:
         """Raise HUB_FULL if a full subscriber would refuse a serialized record."""
-        copies = yield from self._make_copies(
+        copies = yield from self._make_deliveries(
             vhost, user, decode_message(data)[0], HubMessage(data)
         )
         self.mailboxes.check_room(copies)
 
-    def _make_copies(
+    def _make_deliveries(
         self, vhost: str, user: str, envelope: Envelope, message: HubMessage
     ) -> HubWork[list[MailboxCopy]]:
         """Return a new delivery of a message for each session or shared subscription that matches it."""
@@ -314,7 +316,7 @@ class HubSubscriptions:
         return [
             each
             for route in self.matching_routes(vhost, key)
-            if hub_of(route) == self._rows.hub
+            if hub_of_destination(route) == self._rows.hub
             for each in self.by_route.get((vhost, route.key), ())
         ]
 

@@ -20,7 +20,7 @@ from streamlog.messaging.lists.queues import (
     ELEMENTS_MAX,
     ListEnd,
     ListQueues,
-    list_error,
+    invalid_list_operation_error,
     wrong_end_error,
 )
 from streamlog.messaging.subscription import ChannelListener
@@ -85,7 +85,7 @@ class RedisLists:
     ) -> CatalogQueue:
         """Check a push, wait for flow control, and return the list's queue, creating it if needed."""
         if len(elements) > ELEMENTS_MAX or sum(map(len, elements)) > BODY_BYTES_MAX:
-            raise list_error(
+            raise invalid_list_operation_error(
                 f"a push can have at most {ELEMENTS_MAX:,} elements and {BODY_BYTES_MAX:,} bytes,"
                 f" but this one has {len(elements):,} and {sum(map(len, elements)):,}"
             )
@@ -135,7 +135,7 @@ class RedisLists:
         if wanted and max(wanted[0], wanted[-1]) >= (visible := len(seen.bodies)):
             indexes = f"-{visible} to -1" if is_reversed else f"0 to {visible - 1}"
             hint = f", at the indexes {indexes}" if visible else ""
-            raise list_error(
+            raise invalid_list_operation_error(
                 f"the list {name!r} has {seen.messages:,} elements, but only the oldest"
                 f" {visible:,} can be read now{hint}"
             )

@@ -83,7 +83,7 @@ class ListPop:
     def __exit__(self, error_type: type[BaseException] | None, *_: object) -> None:
         """Unless the pop has succeeded, stop waiting and put received elements back in their lists."""
         if error_type or not self.elements:
-            self._release_others()
+            self._return_other_elements()
             self._channel.close()
 
     async def take(self, names: Sequence[str], count: int) -> None:
@@ -98,7 +98,7 @@ class ListPop:
         if (queue := self._queues.get(self.name)) and queue.push_end == self._end:
             raise wrong_end_error(queue)
 
-    def _release_others(self, kept: int = 0) -> None:
+    def _return_other_elements(self, kept: int = 0) -> None:
         """Stop consuming the lists, and put back all received elements except delivery number `kept`."""
         for consumer in list(self._channel.consumers):
             self._channel.remove_consumer(consumer)
@@ -130,7 +130,7 @@ class ListPop:
         assert inbox.first_delivery is not None
         self.name, number, body = inbox.first_delivery
         self.elements.append(body)
-        self._release_others(number)
+        self._return_other_elements(number)
         self._check_pop_end()
 
     async def _subscribe_to_lists(self, names: Sequence[str]) -> list[str]:

@@ -89,7 +89,7 @@ class ListPushes:
         answers: asyncio.Queue[tuple[int, Refusals]] = asyncio.Queue()
         link.put(
             records,
-            lambda no: answers.put_nowait((link.queue_length - link.stored_after_callback, no)),
+            lambda no: answers.put_nowait((link.queue_length - link.later_records_stored, no)),
         )
         length, refusals = await answers.get()
         if 0 in refusals and refusals[0].reason is Reason.UNKNOWN_QUEUE:

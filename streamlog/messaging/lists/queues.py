@@ -19,7 +19,7 @@ ELEMENTS_MAX: Final = 10_000
 ListEnd = Literal["left", "right"]
 
 
-def list_error(why: str) -> StreamlogError:
+def invalid_list_operation_error(why: str) -> StreamlogError:
     """Return an INVALID_REQUEST error for an operation that Redis lists do not support."""
     return StreamlogError(Reason.INVALID_REQUEST, why)
 
@@ -27,7 +27,7 @@ def list_error(why: str) -> StreamlogError:
 def wrong_end_error(queue: CatalogQueue) -> StreamlogError:
     """Return the error for a push or a pop at the end of a list that would break its FIFO order."""
     push, pop = "LR" if queue.push_end == "left" else "RL"
-    return list_error(
+    return invalid_list_operation_error(
         f"lists are first in, first out here; until {queue.name!r} is empty, add to it only with"
         f" {push}PUSH, and take from it only with {pop}POP or B{pop}POP"
     )
@@ -64,7 +64,7 @@ class ListQueues:
         """Return a list's queue, which is created if necessary."""
         if not name or name.startswith(RESERVED_PREFIXES):
             prefixes = ", ".join(map(repr, RESERVED_PREFIXES))
-            raise list_error(
+            raise invalid_list_operation_error(
                 f"the key {name!r} of a list must not be empty or begin with {prefixes}"
             )
         while (queue := self.get(name)) is None:

@@ -77,17 +77,17 @@ class LiveRelay:
         self.routes = LocalRoutes(mirror, random, tasks)
         self._link_ids = count(_FIRST_BATCH_LINK_ID)
         self.subscribers: dict[LiveRecipient, None] = {}
-        self.waiting_bytes = self._failed_checks = 0
-        self._unreachable: set[int] = set()
+        self.waiting_bytes = self._cut_off_check_count = 0
+        self._unreachable_nodes: set[int] = set()
         """The nodes that have failed to answer a batch. They are skipped until they are alive again."""
 
-    def check_contact(self) -> None:
+    def close_subscribers_if_cut_off(self) -> None:
         """Disconnect this node's Redis and NATS subscribers if the node stays cut off from the cluster.
 
         They can then reconnect to another node. This is called periodically.
         """
-        self._failed_checks = 0 if self._mirror.is_current else self._failed_checks + 1
-        for each in list(self.subscribers) if self._failed_checks >= CUT_OFF_CHECKS else ():
+        self._cut_off_check_count = 0 if self._mirror.is_current else self._cut_off_check_count + 1
+        for each in list(self.subscribers) if self._cut_off_check_count >= CUT_OFF_CHECKS else ():
             each.end(leader_unavailable_error("this node cannot reach a majority of the cluster"))
 
     # At the publisher's node.
@@ -99,8 +99,8 @@ class LiveRelay:
         lost = 0
         spare = set[int]()
         start = self._random.random()
-        if self._unreachable:
-            self._unreachable.difference_update(self._live_nodes())
+        if self._unreachable_nodes:
+            self._unreachable_nodes.difference_update(self._live_nodes())
         for index, data in enumerate(records):
             groups: dict[str, list[LiveRoute]] = {}
             choices: list[list[LiveRoute]] = []
@@ -108,7 +108,7 @@ class LiveRelay:
                 vhost, to_text(Record.FromString(data).key)
             ):
                 steps += 1
-                if route.node in self._unreachable:
+                if route.node in self._unreachable_nodes:
                     lost += 0 if route.group else 1
                 elif not route.group:
                     choices.append([route])
@@ -118,18 +118,18 @@ class LiveRelay:
                 point = (start + index * GROUP_PARTS_MAX // len(records) / GROUP_PARTS_MAX) % 1
                 choices += [_rotate_by_weight(each, point) for each in groups.values()]
                 if any(each[-1].number in spare for each in choices):
-                    lost += await self._send_copies(records, copies)
+                    lost += await self._send_to_routes(records, copies)
                     copies = []
                     spare = set()
                 spare.update(route.number for each in choices for route in each[:-1])
             copies += [(index, each) for each in choices]
             if steps >= STEPS_PER_YIELD:
-                lost += await self._send_copies(records, copies)
+                lost += await self._send_to_routes(records, copies)
                 copies = []
                 spare = set()
                 steps = 0
                 await asyncio.sleep(0)
-        return lost + await self._send_copies(records, copies)
+        return lost + await self._send_to_routes(records, copies)
 
     def _has_only_publisher(self, entry: LiveRoute, record: bytes) -> bool:
         """Return whether all subscribers of a route are the message's publisher, with NATS's no-echo.
@@ -144,19 +144,20 @@ class LiveRelay:
             each and each == decode_message(record)[0].properties.get("client_id") for each in ids
         )
 
-    async def _send_copies(self, records: Sequence[bytes], copies: list[_Copy]) -> int:
+    async def _send_to_routes(self, records: Sequence[bytes], copies: list[_Copy]) -> int:
         lost = 0
         while copies:
             by_node: dict[int, list[_Copy]] = {}
             for copy in copies:
                 by_node.setdefault(copy[1][-1].node, []).append(copy)
             answers = [
-                self._send_to_node(node, _batch_of(records, each)) for node, each in by_node.items()
+                self._send_to_node(node, _build_live_batch(records, each))
+                for node, each in by_node.items()
             ]
             copies = []
             for (node, sent), answer in zip(by_node.items(), answers, strict=True):
                 if (response := await answer).HasField("error"):
-                    self._unreachable.add(node)
+                    self._unreachable_nodes.add(node)
                     lost += len(sent)
                 missed = (sent[position] for position in response.missed)
                 copies += [(index, routes[:-1]) for index, routes in missed if len(routes) > 1]
@@ -244,7 +245,7 @@ def _rotate_by_weight(routes: list[LiveRoute], point: float) -> list[LiveRoute]:
     return routes[after:] + routes[:after]
 
 
-def _batch_of(records: Sequence[bytes], copies: list[_Copy]) -> pb.LiveBatch:
+def _build_live_batch(records: Sequence[bytes], copies: list[_Copy]) -> pb.LiveBatch:
     positions: dict[int, int] = {}
     indexes = [positions.setdefault(index, len(positions)) for index, _ in copies]
     numbers = [routes[-1].number for _, routes in copies]

@@ -81,12 +81,12 @@ class LocalRoutes:
         self._tasks = tasks
         self.by_number: dict[int, LocalRoute] = {}
         self._by_identity: dict[tuple[object, ...], LocalRoute] = {}
-        self.subscription_shares = SharedLimit(SUBSCRIPTIONS_MAX)
-        self._route_shares = SharedLimit(ROUTES_MAX)
+        self.subscription_limit = SharedLimit(SUBSCRIPTIONS_MAX)
+        self._route_limit = SharedLimit(ROUTES_MAX)
         self._changed: dict[LocalRoute, None] = {}
         self.unannounced = LiveRouteIndex()
         """The routes of all virtual hosts whose first subscription the catalog may not have yet."""
-        self.edit_count = self.announced_edits = 0
+        self.edit_count = self.announced_edit_count = 0
         """The number of changes so far, and how many of them every node knows."""
         self.progress = ChangeSignal()
         mirror.watchers.append(self._on_catalog_change)
@@ -97,29 +97,29 @@ class LocalRoutes:
         """Add a subscription. Raises CATALOG_FULL."""
         caller = self._mirror.caller
         entry = LiveRoute(vhost, caller.member, kind, key, group, caller.node, owner=to.user)
-        _check_room(self.subscription_shares, to.user, 1, "subscriptions")
+        _check_room(self.subscription_limit, to.user, 1, "subscriptions")
         if (route := self._by_identity.get(entry.identity)) is None:
             what = "different subscriptions, in which a pattern counts several times"
-            _check_room(self._route_shares, to.user, _weight(entry), what)
-            self._route_shares.take(to.user, _weight(entry))
+            _check_room(self._route_limit, to.user, _route_weight(entry), what)
+            self._route_limit.take(to.user, _route_weight(entry))
             route = LocalRoute(entry._replace(number=self._random.getrandbits(64)))
             self._by_identity[entry.identity] = self.by_number[route.entry.number] = route
         if not (route.subscriptions or route.is_unannounced):
             route.is_unannounced = True
             self.unannounced.add(route.entry)
         route.subscriptions[subscription := LiveSubscription(to, route)] = None
-        self.subscription_shares.take(to.user)
+        self.subscription_limit.take(to.user)
         self._announce_soon(route)
         return subscription
 
     def remove(self, subscription: LiveSubscription) -> None:
         """Remove a subscription, which must exist, and schedule the update of the catalog."""
         del subscription.route.subscriptions[subscription]
-        self.subscription_shares.release(subscription.recipient.user)
+        self.subscription_limit.release(subscription.recipient.user)
         self._announce_soon(subscription.route)
 
     def _announce_soon(self, route: LocalRoute) -> None:
-        if self.announced_edits == self.edit_count:
+        if self.announced_edit_count == self.edit_count:
             self._tasks.start(self._announce_all(), "announce live subscriptions")
         self._changed[route] = None
         self.edit_count += 1
@@ -131,7 +131,7 @@ class LocalRoutes:
             self._changed = {}
             for first in range(0, len(routes), COMMANDS_AT_ONCE):
                 await asyncio.gather(*map(self._announce, routes[first : first + COMMANDS_AT_ONCE]))
-            self.announced_edits = edits
+            self.announced_edit_count = edits
             self.progress.notify()
 
     async def _announce(self, route: LocalRoute) -> None:
@@ -145,7 +145,7 @@ class LocalRoutes:
             self.unannounced.remove(route.entry)
         if not entry.subscribers and route not in self._changed:
             del self._by_identity[entry.identity], self.by_number[entry.number]
-            self._route_shares.release(entry.owner, _weight(entry))
+            self._route_limit.release(entry.owner, _route_weight(entry))
 
     def _on_catalog_change(self, old: CatalogEntry | None, new: CatalogEntry | None) -> None:
         """Restore a route's catalog entry that was deleted while this node was unreachable."""
@@ -154,11 +154,11 @@ class LocalRoutes:
             self._announce_soon(route)
 
 
-def _weight(entry: LiveRoute) -> int:
+def _route_weight(entry: LiveRoute) -> int:
     return {GLOB: GLOB_WEIGHT, WORDS: 1 + entry.key.count(".")}.get(entry.kind, 1)
 
 
 def _check_room(shares: SharedLimit, user: str, amount: int, what: str) -> None:
     if not shares.may_take(user, amount):
         why = f"the node has reached its limit of {shares.limit:,} {what}"
-        raise StreamlogError(Reason.CATALOG_FULL, why + shares.explain_refusal(user))
+        raise StreamlogError(Reason.CATALOG_FULL, why + shares.describe_user_share(user))

@@ -53,7 +53,7 @@ class LiveSubscriber:
         self._on_end = end
         self.user = session.guard.user
         self.waiting_bytes = 0
-        self._last_edit = 0
+        self._last_route_edit = 0
         self.subscriptions: dict[LiveSubscription, None] = {}
         self.not_from = ""
         """The `client_id` whose messages are left out, as with NATS's no-echo option."""
@@ -75,7 +75,7 @@ class LiveSubscriber:
         self._guard.charge_quota(QuotaKind.CALL, 1)
         self.subscriptions[new := self._routes.add(self, self._vhost, kind, key, group)] = None
         new.tag = tag
-        self._last_edit = self._routes.edit_count
+        self._last_route_edit = self._routes.edit_count
         return new
 
     def unsubscribe(self, subscription: LiveSubscription, after: int = 0) -> None:
@@ -87,21 +87,21 @@ class LiveSubscriber:
         if subscription.received >= after and subscription in self.subscriptions:
             del self.subscriptions[subscription]
             self._routes.remove(subscription)
-            self._last_edit = self._routes.edit_count
+            self._last_route_edit = self._routes.edit_count
 
     @property
     def is_announced(self) -> bool:
         """Whether every node knows which subscriptions this connection has."""
-        return self._routes.announced_edits >= self._last_edit
+        return self._routes.announced_edit_count >= self._last_route_edit
 
     async def wait_until_announced(self) -> None:
         """Wait until every node knows which subscriptions this connection has added or removed.
 
         Also wait until the user is within its quota of calls.
         """
-        edit = self._last_edit
+        edit = self._last_route_edit
         await self._guard.wait_for_quota(QuotaKind.CALL)
-        await self._routes.progress.wait_until(lambda: self._routes.announced_edits >= edit)
+        await self._routes.progress.wait_until(lambda: self._routes.announced_edit_count >= edit)
 
     async def wait_until_routable(self, key: str) -> None:
         """Wait until the catalog has this node's new subscriptions that match a routing key.
@@ -111,7 +111,9 @@ class LiveSubscriber:
         new = self._routes.unannounced
         edit = self._routes.edit_count
         if new.routes and any(each.vhost == self._vhost for each in new.match(key)):
-            await self._routes.progress.wait_until(lambda: self._routes.announced_edits >= edit)
+            await self._routes.progress.wait_until(
+                lambda: self._routes.announced_edit_count >= edit
+            )
 
     def count_receivers(self, key: str) -> int:
         """Return how many live subscriptions in the cluster would get a message with this key."""
@@ -198,7 +200,7 @@ class LiveSubscriber:
             return False
         self._inbox.append((subscription, message))
         self.waiting_bytes += DELIVERY_OVERHEAD_BYTES + message.size_bytes
-        self._relay.waiting_bytes += message.add_holder()
+        self._relay.waiting_bytes += message.add_delivery()
         self.count_received(subscription)
         if len(self._inbox) == 1:
             self._on_ready()
@@ -227,7 +229,7 @@ class LiveSubscriber:
 
     def _release_memory(self, message: DecodedMessage) -> None:
         self.waiting_bytes -= DELIVERY_OVERHEAD_BYTES + message.size_bytes
-        self._relay.waiting_bytes -= message.remove_holder()
+        self._relay.waiting_bytes -= message.remove_delivery()
 
 
 def _permission_resource(kind: str, key: str) -> tuple[str, str]:

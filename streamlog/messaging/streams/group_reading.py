@@ -53,16 +53,16 @@ class StreamGroupReader:
     ) -> None:
         self._core = core
         self._guard = guard
-        self._consumer = consumer
+        self._consumer_name = consumer
         self._reserve_memory = hold
-        self.reserved_bytes = self._size_bytes = 0
+        self.reserved_bytes = self._reply_bytes = 0
         self._take_requests: list[tuple[StreamGroupHandle, pb.GroupRequest]] = []
         self.deleted_ids: list[EntryId] = []
         """The ids of pending entries that a claim has removed, because their records were deleted."""
 
     @property
     def _has_room(self) -> bool:
-        return self._size_bytes < GROUP_REPLY_BYTES
+        return self._reply_bytes < GROUP_REPLY_BYTES
 
     async def read_new(self, group: StreamGroupHandle, count: int) -> list[StreamEntry]:
         """Take up to `count` entries that the group has not delivered yet."""
@@ -88,7 +88,7 @@ class StreamGroupReader:
         )
         return found
 
-    async def claim_from(
+    async def auto_claim(
         self, group: StreamGroupHandle, first: EntryId, count: int, claim: ClaimOptions
     ) -> tuple[list[StreamEntry], EntryId]:
         """Claim up to `count` idle pending entries from the id `first` on, as XAUTOCLAIM does.
@@ -132,7 +132,7 @@ class StreamGroupReader:
         self, group: StreamGroupHandle, verb: pb.GroupVerb, count: int, **fields: Any
     ) -> pb.GroupRequest:
         return group.new_request(
-            verb, holder=self._consumer, count=min(count, PAGE_ENTRIES_MAX + 1), **fields
+            verb, holder=self._consumer_name, count=min(count, PAGE_ENTRIES_MAX + 1), **fields
         )
 
     async def _read_page(
@@ -140,13 +140,13 @@ class StreamGroupReader:
     ) -> pb.GroupResponse:
         page = await group.call(request)
         self._guard.charge_quota(QuotaKind.FETCH, size_bytes := page.ByteSize())
-        self._size_bytes += size_bytes
+        self._reply_bytes += size_bytes
         for each in page.entries:
             fields = record_to_fields(each.record) if each.HasField("record") else []
             found.append(StreamEntry(EntryId(*id_from_proto(each.id)), fields))
-            self._size_bytes += ITEM_OVERHEAD_BYTES * (len(fields) + 1)
+            self._reply_bytes += ITEM_OVERHEAD_BYTES * (len(fields) + 1)
         self.deleted_ids += (EntryId(*id_from_proto(each)) for each in page.deleted)
-        if (unheld := self._size_bytes - self.reserved_bytes) > RESERVE_STEP_BYTES:
+        if (unheld := self._reply_bytes - self.reserved_bytes) > RESERVE_STEP_BYTES:
             self._reserve_memory(unheld)
             self.reserved_bytes += unheld
         return page

@@ -100,14 +100,14 @@ class StreamGroupHandle:
         self._streams = streams
         self._guard = guard
         self.key = key
-        self._name = name
+        self._group_name = name
         self._queue = group_queue_name(streams.topic_name(key), name)
 
     def check_permission(self, verb: pb.GroupVerb) -> None:
         """Raise PERMISSION_DENIED unless the user may apply the operation `verb` to this group."""
         use = "look at" if verb in _READ_ONLY_VERBS else "take from"
         self._streams.check_permission(use, self.key)
-        known_as = f"the consumer group {to_text(self._name)!r}"
+        known_as = f"the consumer group {to_text(self._group_name)!r}"
         self._guard.check(
             "change" if verb in _AUDITED_METHODS else use, NATIVE_QUEUE, self._queue, known_as
         )
@@ -123,7 +123,7 @@ class StreamGroupHandle:
             await self.call(self.new_request(pb.GROUP_VERB_LIST_PENDING))
             return False
         request = self.new_request(
-            pb.GROUP_VERB_CREATE, name=self._name, first=after and id_to_proto(after)
+            pb.GROUP_VERB_CREATE, name=self._group_name, first=after and id_to_proto(after)
         )
         try:
             return bool(await self._call_and_audit(request))
@@ -183,8 +183,8 @@ class StreamGroupHandle:
         """
         self.check_permission(pb.GROUP_VERB_ACKNOWLEDGE)
         if await self._streams.find(self.key, "look at") is None:
-            raise GroupNotFound(self.key, self._name, has_stream=False)
-        part = bundle.acknowledged_part(self._queue)
+            raise GroupNotFound(self.key, self._group_name, has_stream=False)
+        part = bundle.acknowledgement_part(self._queue)
         first = len(part.request.entries)
         new = [each for each in ids if part.add_if_new(each)]
         part.request.entries.extend(map(id_to_proto, new))
@@ -236,7 +236,7 @@ class StreamGroupHandle:
                     break
                 if not self._core.topic_access.is_deleted(stream.topic.topic_id):
                     raise
-        raise GroupNotFound(self.key, self._name, has_stream=stream is not None)
+        raise GroupNotFound(self.key, self._group_name, has_stream=stream is not None)
 
     async def _call_coordinator(
         self, stream: TopicStream, request: pb.GroupRequest
@@ -246,7 +246,7 @@ class StreamGroupHandle:
         request.fixed_time_ms = 0 if stream.has_append_times else FIXED_ID_TIME_MS
         if request.verb in (pb.GROUP_VERB_CREATE, pb.GROUP_VERB_SET_ID):
             caller.given_roles.extend(self._guard.roles)
-            await _set_start_offset(stream, request)
+            await _fill_in_request_offset(stream, request)
 
         async def attempt() -> pb.GroupResponse:
             try:
@@ -284,7 +284,7 @@ class StreamGroupHandle:
         return count
 
 
-async def _set_start_offset(stream: TopicStream, request: pb.GroupRequest) -> None:
+async def _fill_in_request_offset(stream: TopicStream, request: pb.GroupRequest) -> None:
     """Fill in the offset from which a consumer group is to deliver, in a create or set-id request.
 
     It is the offset that follows the request's id. A request without an id gets the id of the stream's

@@ -9,8 +9,8 @@ from streamlog.messaging.streams.stream import TopicStream
 from streamlog.messaging.streams.writer import (
     AddResult,
     PendingAddition,
-    finish_additions,
     timestamped_records,
+    trim_and_get_entry_ids,
 )
 from streamlog.messaging.transactions.parts import CommitPart
 from streamlog.messaging.writers import split_into_batches, transactional_append_request
@@ -33,7 +33,7 @@ class StreamCommitPart(CommitPart):
         self._stored: list[AppendResponse] = []
 
     @property
-    def is_atomic_alone(self) -> bool:
+    def is_atomic_without_transaction(self) -> bool:
         return len(split_into_batches(self.additions)) == 1
 
     async def store_without_transaction(self) -> None:
@@ -56,6 +56,6 @@ class StreamCommitPart(CommitPart):
             split_into_batches(self.additions), self._stored, strict=True
         ):
             for each, result in zip(
-                batch, await finish_additions(self._stream, batch, stored), strict=True
+                batch, await trim_and_get_entry_ids(self._stream, batch, stored), strict=True
             ):
                 each.done(result)

@@ -59,8 +59,8 @@ class StreamReplyReader:
         self._streams = streams
         self._guard = guard
         self._reserve_memory = hold
-        self.reserved_bytes = self._size_bytes = self._entry_count = 0
-        self._arrived_ms = core.clock.wall_ms()
+        self.reserved_bytes = self._reply_bytes = self._entry_count = 0
+        self._command_arrived_ms = core.clock.wall_ms()
 
     async def read_entries(
         self, stream: TopicStream, bounds: StreamBounds, count: int, *, backwards: bool = False
@@ -73,7 +73,7 @@ class StreamReplyReader:
             nonlocal read_bytes
             found.append(StreamEntry(at, fields := record_to_fields(record)))
             read_bytes += (size_bytes := sum(map(len, fields)))
-            self._charge_entry(size_bytes + ITEM_OVERHEAD_BYTES * (len(fields) + 1))
+            self._account_for_entry(size_bytes + ITEM_OVERHEAD_BYTES * (len(fields) + 1))
             return len(found) == count
 
         try:
@@ -82,15 +82,15 @@ class StreamReplyReader:
             self._guard.charge_quota(QuotaKind.FETCH, read_bytes)
         return found
 
-    def _charge_entry(self, size_bytes: int) -> None:
-        self._size_bytes += size_bytes
-        if self._size_bytes > REPLY_BYTES_MAX and self._entry_count:
+    def _account_for_entry(self, size_bytes: int) -> None:
+        self._reply_bytes += size_bytes
+        if self._reply_bytes > REPLY_BYTES_MAX and self._entry_count:
             why = f"the reply would exceed {REPLY_BYTES_MAX >> 20} MiB; use COUNT to ask for"
             raise StreamlogError(
                 Reason.INVALID_REQUEST, f"{why} at most {self._entry_count} entries"
             )
         self._entry_count += 1
-        if (unheld := self._size_bytes - self.reserved_bytes) > RESERVE_STEP_BYTES:
+        if (unheld := self._reply_bytes - self.reserved_bytes) > RESERVE_STEP_BYTES:
             self._reserve_memory(unheld)
             self.reserved_bytes += unheld
 
@@ -113,9 +113,9 @@ class StreamReplyReader:
             cursor.searched_to = 0
         try:
             bounds = await stream.read_bounds()
-            is_late = self._core.clock.wall_ms() > self._arrived_ms + LATE_END_MS
+            is_late = self._core.clock.wall_ms() > self._command_arrived_ms + LATE_END_MS
             if after == "end" and is_late and stream.has_append_times:
-                after = EntryId(self._arrived_ms + 1, 0).plus(-1)
+                after = EntryId(self._command_arrived_ms + 1, 0).plus(-1)
             if after == "last":
                 found = await self.read_entries(stream, bounds, 1, backwards=True)
             elif after != "end":

@@ -95,7 +95,7 @@ class TopicStream:
 
         return await retrying(unless_deleted, timeout_s)
 
-    def current_by_name(self) -> TopicStream:
+    def look_up_again(self) -> TopicStream:
         """Look the stream up again by its name, in case its topic was deleted and recreated."""
         topic = self._topic_access.view.topic(self.topic.name)
         return TopicStream(topic, self._topic_access) if topic else self
@@ -119,14 +119,14 @@ class TopicStream:
             return bounds.start
         if time_ms > (TIMESTAMP_MS_MAX - 1 if self.has_append_times else FIXED_ID_TIME_MS):
             return bounds.end
-        if self.has_append_times and not await self._is_beside_entry(lowest, bounds):
+        if self.has_append_times and not await self._has_entry_at_or_just_before(lowest, bounds):
             first = await self._offset_at_time(time_ms)
             offset = (
                 first if offset <= first else min(offset, await self._offset_at_time(time_ms + 1))
             )
         return max(bounds.start, min(offset, bounds.end))
 
-    async def _is_beside_entry(self, at: EntryId, bounds: StreamBounds) -> bool:
+    async def _has_entry_at_or_just_before(self, at: EntryId, bounds: StreamBounds) -> bool:
         """Return whether an entry has the id `at`, or the id just before it.
 
         The id's offset can then be used as it is, without a search by time.
@@ -163,10 +163,10 @@ class TopicStream:
             offset = end - 1 if backwards else start
             batch = self._topic_access.cached_whole_batch(self.partition, offset)
             if batch is None and backwards and seen:  # One read brings the batches in between too.
-                await self._load(max(start, offset - min(seen, RECORDS_PER_YIELD)))
+                await self._load_batch_into_cache(max(start, offset - min(seen, RECORDS_PER_YIELD)))
                 batch = self._topic_access.cached_whole_batch(self.partition, offset)
             if batch is None:
-                log_start, log_end = await self._load(offset)
+                log_start, log_end = await self._load_batch_into_cache(offset)
                 start = max(start, log_start)
                 end = min(end, log_end)
                 if (batch := self._topic_access.cached_whole_batch(self.partition, offset)) is None:
@@ -184,7 +184,7 @@ class TopicStream:
             start, end = (start, base) if backwards else (batch.header.end_offset, end)
         return None
 
-    async def _load(
+    async def _load_batch_into_cache(
         self, offset: int, timeout_s: float | None = OPERATION_TIMEOUT_S
     ) -> tuple[int, int]:
         await asyncio.sleep(0)  # A read from the leader's own memory would not yield.
@@ -194,7 +194,7 @@ class TopicStream:
 
     async def wait_until_beyond(self, offset: int) -> None:
         """Wait, without a time limit, until the stream's end has passed an offset."""
-        await self._load(offset, None)
+        await self._load_batch_into_cache(offset, None)
 
     async def length(self, bounds: StreamBounds) -> int:
         """Return the number of entries within the bounds."""

@@ -69,9 +69,9 @@ class RedisStreams:
             text = to_text(key[:TOPIC_NAME_CHARACTERS_MAX])
             self._guard.check(verb, TOPIC, name, "" if name == text else f"the stream {text!r}")
 
-    async def exists_now(self, key: bytes) -> bool:
+    async def exists_in_latest_metadata(self, key: bytes) -> bool:
         """Return whether the key's topic exists according to the controllers' latest metadata."""
-        await retrying(self._core.cluster.operations.current_metadata)
+        await retrying(self._core.cluster.operations.fetch_current_metadata)
         return self.exists(key)
 
     async def find(self, key: bytes, verb: str) -> TopicStream | None:
@@ -84,7 +84,7 @@ class RedisStreams:
         view = self._core.view
         self.check_permission(verb, key)
         if view.topic(name) is None:  # Another node may just have created it.
-            await retrying(self._core.cluster.operations.current_metadata)
+            await retrying(self._core.cluster.operations.fetch_current_metadata)
         return view.topic(name)
 
     def _as_stream(self, topic: Topic) -> TopicStream:

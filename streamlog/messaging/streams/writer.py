@@ -49,7 +49,7 @@ class RedisStreamWriter(BatchWriter[PendingAddition]):
     ) -> None:
         super().__init__(sending)
         self._stream = stream
-        self._epochs = epochs
+        self._producer_epochs = epochs
         self._clock = clock
 
     def add(self, *additions: PendingAddition) -> None:
@@ -58,12 +58,14 @@ class RedisStreamWriter(BatchWriter[PendingAddition]):
 
     async def _store_batch(self, records: list[PendingAddition]) -> Refusals:
         while records:
-            stream = self._stream = self._stream.current_by_name()
+            stream = self._stream = self._stream.look_up_again()
             try:
-                producer_id, epoch = await self._epochs.allocate()
+                producer_id, epoch = await self._producer_epochs.allocate()
                 request = AppendRequest(producer_id=producer_id, epoch=epoch)
                 request.records.records.extend(timestamped_records(records, self._clock))
-                results = await finish_additions(stream, records, await stream.append(request))
+                results = await trim_and_get_entry_ids(
+                    stream, records, await stream.append(request)
+                )
             except StreamlogError as error:
                 if error.reason is Reason.UNKNOWN_TOPIC:
                     records = await _recreate_stream(records, error)
@@ -84,7 +86,7 @@ def timestamped_records(batch: Sequence[PendingAddition], clock: Clock) -> list[
     return records
 
 
-async def finish_additions(
+async def trim_and_get_entry_ids(
     stream: TopicStream, batch: Sequence[PendingAddition], stored: AppendResponse
 ) -> list[AddResult]:
     """Apply the MAXLEN and MINID trims of a stored batch, and return each entry's id or error."""

@@ -17,7 +17,7 @@ from streamlog.messaging.definitions import VirtualHostOperations
 from streamlog.messaging.destinations import MESSAGE_OVERHEAD_BYTES
 from streamlog.messaging.guard import check_destination
 from streamlog.messaging.hosts.storage import native_queue_name
-from streamlog.messaging.hub.directory import hub_of
+from streamlog.messaging.hub.directory import hub_of_destination
 from streamlog.messaging.hub.rows import ROW_OVERHEAD_BYTES
 from streamlog.messaging.publisher import ChannelPublisher
 from streamlog.messaging.transactions.parts import (
@@ -57,10 +57,12 @@ class CommitBundle:
         self._session = session
         self._core = session.core
         self._user = session.guard.user
-        self.is_atomic = self._core.view.has_version(VERSION_WITH_QUEUE_TRANSACTIONS)
+        self.supports_atomic_acks = self._core.view.has_cluster_version(
+            VERSION_WITH_QUEUE_TRANSACTIONS
+        )
         """Whether the cluster can make acknowledgements and streams part of a commit."""
         self._parts: dict[tuple[object, ...], CommitPart] = {}
-        self._unlogged_messages: dict[CatalogBinding, list[bytes]] = {}
+        self._messages_for_hubs: dict[CatalogBinding, list[bytes]] = {}
         """The messages for the destinations that cannot join a transaction by themselves."""
         self._size_bytes = PART_OVERHEAD_BYTES
         self._message_count = 0
@@ -79,7 +81,7 @@ class CommitBundle:
         """Return whether the transaction already has messages for the stored queue of this name."""
         return (QUEUE, name) in self._parts
 
-    def acknowledged_part(self, native_queue: str) -> AcknowledgementPart:
+    def acknowledgement_part(self, native_queue: str) -> AcknowledgementPart:
         """Return the object that collects the transaction's acknowledgements for a native queue."""
         return self.get_or_add_part(
             partial(AcknowledgementPart, self._core, native_queue), None, native_queue
@@ -97,7 +99,7 @@ class CommitBundle:
         The caller must first have checked `FlowControl.may_publish`.
         """
         record = publisher.prepare_envelope(envelope).serialize_record(body)
-        bindings = publisher.route_checked(envelope)
+        bindings = publisher.authorize_and_route(envelope)
         for each in bindings:
             check_destination(self._core.view, each)
             self._records_for(each.destination_only()).append(record)
@@ -107,11 +109,11 @@ class CommitBundle:
 
     def _records_for(self, to: CatalogBinding) -> list[bytes]:
         queue = self._core.mirror.topology.queues.get((to.vhost, to.destination))
-        if self.is_atomic and to.kind == TOPIC:
+        if self.supports_atomic_acks and to.kind == TOPIC:
             return self.get_or_add_part(partial(TopicPart, self._core, to, self._user), to).records
-        if self.is_atomic and to.kind == QUEUE and queue and not queue.node:
+        if self.supports_atomic_acks and to.kind == QUEUE and queue and not queue.node:
             return self.queue_part(queue).records
-        return self._unlogged_messages.setdefault(to, [])
+        return self._messages_for_hubs.setdefault(to, [])
 
     def add_acknowledgements(self, channel: MessagingChannel, numbers: Iterable[int]) -> bool:
         """Add the acknowledgements of deliveries, and return whether all are atomic with the commit.
@@ -121,8 +123,8 @@ class CommitBundle:
         """
         is_covered = True
         for link, receipts in channel.receipts_of(numbers).items():
-            if self.is_atomic and not link.queue.node:
-                self.acknowledged_part(native_queue_name(link.queue)).request.receipts.extend(
+            if self.supports_atomic_acks and not link.queue.node:
+                self.acknowledgement_part(native_queue_name(link.queue)).request.receipts.extend(
                     receipts
                 )
             else:
@@ -167,20 +169,22 @@ class CommitBundle:
 
         Return the destinations that must be written directly instead, outside the transaction.
         """
-        others = self._unlogged_messages
+        others = self._messages_for_hubs
         if self._is_one_batch():
             return list(others)
         size_bytes = sum(
             [len(each) + ROW_OVERHEAD_BYTES for records in others.values() for each in records]
         )
-        if size_bytes > HUB_BYTES_MAX or not self._core.view.has_version(VERSION_WITH_MQTT):
-            if may_split or (self.is_atomic and all(to.kind in (QUEUE, LIVE) for to in others)):
+        if size_bytes > HUB_BYTES_MAX or not self._core.view.has_cluster_version(VERSION_WITH_MQTT):
+            if may_split or (
+                self.supports_atomic_acks and all(to.kind in (QUEUE, LIVE) for to in others)
+            ):
                 return list(others)
             why = f"the copies of a transaction's messages may have {HUB_BYTES_MAX:,} bytes"
             raise StreamlogError(Reason.BATCH_TOO_LARGE, f"{why}; commit fewer at a time")
-        for hub in sorted({*map(hub_of, others)}):
+        for hub in sorted({*map(hub_of_destination, others)}):
             commit = _hub_commit_message(
-                {to: each for to, each in others.items() if hub_of(to) == hub}
+                {to: each for to, each in others.items() if hub_of_destination(to) == hub}
             )
             about = self._core.hub_clients[hub], self._session.vhost, self._user, commit
             self.get_or_add_part(partial(HubPart, *about), hub)
@@ -188,13 +192,13 @@ class CommitBundle:
 
     def _is_one_batch(self) -> bool:
         """Return whether the transaction is just one batch, for one destination that has no log."""
-        if self._parts or len(self._unlogged_messages) != 1:
+        if self._parts or len(self._messages_for_hubs) != 1:
             return False
-        ((to, records),) = self._unlogged_messages.items()
+        ((to, records),) = self._messages_for_hubs.items()
         return len(records) == 1 or (to.kind == QUEUE and len(split_into_batches(records)) == 1)
 
     async def _store_without_transaction(self, to: CatalogBinding) -> StreamlogError | None:
-        for _, batch in split_into_batches(self._unlogged_messages[to]):
+        for _, batch in split_into_batches(self._messages_for_hubs[to]):
             if refusals := await self._core.destinations.store(to, AtomicBatch(batch), self._user):
                 return refusals[min(refusals)]
         return None
@@ -206,7 +210,7 @@ class CommitBundle:
                 await _store_parts([each for each in parts if not each.may_refuse], writer) or first
             )
 
-        if len(parts) == 1 and parts[0].is_atomic_alone:
+        if len(parts) == 1 and parts[0].is_atomic_without_transaction:
             await parts[0].store_without_transaction()
         elif parts:
             await self._core.producers.run_transaction(write, self._size_bytes)

@@ -41,7 +41,7 @@ class CommitPart(ABC):
 
     @property
     @abstractmethod
-    def is_atomic_alone(self) -> bool:
+    def is_atomic_without_transaction(self) -> bool:
         """Whether `store_without_transaction` is all-or-nothing for these messages or acknowledgements.
 
         If so, a commit with no other destination needs no transaction of the log.
@@ -79,7 +79,7 @@ class QueuePart(CommitPart):
         """The number of the queue's ready messages after the commit."""
 
     @property
-    def is_atomic_alone(self) -> bool:
+    def is_atomic_without_transaction(self) -> bool:
         # Before cluster version 19, a queue that may refuse would store a repeated batch twice.
         return len(split_into_batches(self.records)) == 1 and not self.may_refuse
 
@@ -94,7 +94,7 @@ class QueuePart(CommitPart):
         link.put(
             records,
             lambda no: answers.put_nowait(
-                (link.queue_length - link.stored_after_callback, no.get(0))
+                (link.queue_length - link.later_records_stored, no.get(0))
             ),
         )
         self.queue_length, refusal = await answers.get()
@@ -129,7 +129,7 @@ class TopicPart(CommitPart):
         self.records: list[bytes] = []
 
     @property
-    def is_atomic_alone(self) -> bool:
+    def is_atomic_without_transaction(self) -> bool:
         return len(self.records) == 1  # A topic may refuse any record, and has several partitions.
 
     async def store_without_transaction(self) -> None:
@@ -151,16 +151,16 @@ class AcknowledgementPart(CommitPart):
         self._send = core.acknowledgements.send
         self.request = AcknowledgeRequest(queue=queue)
         self.were_pending: Sequence[bool] = ()
-        self._entries: set[tuple[int, int]] = set()
+        self._entry_ids: set[tuple[int, int]] = set()
 
     def add_if_new(self, entry: tuple[int, int]) -> bool:
         """Record an acknowledged stream entry's id. Return False if the transaction has it already."""
-        count = len(self._entries)
-        self._entries.add(entry)
-        return len(self._entries) > count
+        count = len(self._entry_ids)
+        self._entry_ids.add(entry)
+        return len(self._entry_ids) > count
 
     @property
-    def is_atomic_alone(self) -> bool:
+    def is_atomic_without_transaction(self) -> bool:
         return not self.request.entries  # A repetition could not tell which were pending.
 
     async def store_without_transaction(self) -> None:
@@ -190,7 +190,7 @@ class HubPart(CommitPart):
     schedules of delayed messages.
     """
 
-    is_atomic_alone = True
+    is_atomic_without_transaction = True
 
     def __init__(self, hub_client: HubClient, vhost: str, user: str, commit: pb.Commit) -> None:
         self._hub_client = hub_client

@@ -50,7 +50,7 @@ class TransactionalProducerPool:
         self._transactions = transactions
         self._free_slots = asyncio.Semaphore(PRODUCERS_MAX)
         numbers = reversed(range(PRODUCERS_MAX))
-        self._idle = [
+        self._idle_producers = [
             _Producer(f"{NODE_TRANSACTIONAL_ID_PREFIX}{node_id}.{each}") for each in numbers
         ]
 
@@ -65,14 +65,14 @@ class TransactionalProducerPool:
         """
         timeout_ms = min(TIMEOUT_MS * (1 + size_bytes // BYTES_PER_TIMEOUT), TIMEOUT_MS_MAX)
         async with self._free_slots:
-            producer = self._idle.pop()
+            producer = self._idle_producers.pop()
             try:
-                while not await self._attempt(producer, write, timeout_ms):
+                while not await self._attempt_transaction(producer, write, timeout_ms):
                     timeout_ms = min(2 * timeout_ms, TIMEOUT_MS_MAX)
             finally:
-                self._idle.append(producer)
+                self._idle_producers.append(producer)
 
-    async def _attempt(
+    async def _attempt_transaction(
         self, producer: _Producer, write: Callable[[Writer], Awaitable[bool]], timeout_ms: int
     ) -> bool:
         """Try a transaction once.

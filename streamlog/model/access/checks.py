@@ -51,7 +51,7 @@ _ZERO_WIDTH_JOINERS: Final = "\u200c\u200d"
 """The invisible characters that are allowed, because Persian and Indic scripts need them in words."""
 
 
-def is_role_name(name: str) -> bool:
+def is_valid_role_name(name: str) -> bool:
     """Return whether a role may have this name. Identity providers use paths, URLs and plain words."""
     if not 0 < len(name) <= ROLE_CHARACTERS_MAX or name == ANY or name != name.strip():
         return False
@@ -65,31 +65,33 @@ def check_entry(entry: AccessEntry) -> None:
     """Raise StreamlogError(INVALID_REQUEST) for an invalid entry, naming the field and its range."""
     match entry:
         case User():
-            _require_match("name", entry.name, _NAME_PATTERN, _NAME_DESCRIPTION)
+            _require_field_matches("name", entry.name, _NAME_PATTERN, _NAME_DESCRIPTION)
             left = list(scram.MECHANISMS)
             for each in entry.credentials:
                 allowed = f"{' or '.join(scram.MECHANISMS)}, each once"
-                _require(each.mechanism in left, "mechanism", each.mechanism, allowed)
+                _require_valid_field(each.mechanism in left, "mechanism", each.mechanism, allowed)
                 left.remove(each.mechanism)
                 _check_credential(each)
         case ApiKey():
-            _require_match(
+            _require_field_matches(
                 "key_id", entry.key_id, KEY_ID_PATTERN, "16 lower-case hexadecimal digits"
             )
-            _require_match("user", entry.user, _NAME_PATTERN, _NAME_DESCRIPTION)
+            _require_field_matches("user", entry.user, _NAME_PATTERN, _NAME_DESCRIPTION)
             _require_in_range("the length of token_hash", len(entry.token_hash), 32, 32)
             _require_in_range("expires_at_ms", entry.expires_at_ms, 0, EXPIRY_MS_MAX)
             allowed = f"at most {TEXT_CHARACTERS_MAX} printable characters"
-            _require_match(
+            _require_field_matches(
                 "description", entry.description, f".{{0,{TEXT_CHARACTERS_MAX}}}", allowed
             )
         case RoleMember():
-            _require(is_role_name(entry.role), "role", entry.role, _ROLE_DESCRIPTION)
-            _require_match("user", entry.user, _USER_PATTERN, _USER_DESCRIPTION)
+            _require_valid_field(
+                is_valid_role_name(entry.role), "role", entry.role, _ROLE_DESCRIPTION
+            )
+            _require_field_matches("user", entry.user, _USER_PATTERN, _USER_DESCRIPTION)
         case Acl():
             _check_acl(entry)
         case Quota():
-            _require_match(
+            _require_field_matches(
                 "user", entry.user, rf"{_USER_PATTERN}|\*", f"{_USER_DESCRIPTION}, or {ANY}"
             )
         case _:
@@ -108,13 +110,13 @@ def _check_credential(credential: scram.ScramCredential) -> None:
 
 def _check_acl(acl: Acl) -> None:
     if acl.principal.startswith(ROLE_PREFIX):
-        is_role = is_role_name(acl.principal.removeprefix(ROLE_PREFIX))
-        _require(
+        is_role = is_valid_role_name(acl.principal.removeprefix(ROLE_PREFIX))
+        _require_valid_field(
             is_role, "principal", acl.principal, f"{ROLE_PREFIX} followed by {_ROLE_DESCRIPTION}"
         )
     else:
         form = rf"{USER_PREFIX}({_USER_PATTERN}|\*)"
-        _require_match(
+        _require_field_matches(
             "principal",
             acl.principal,
             form,
@@ -123,11 +125,11 @@ def _check_acl(acl: Acl) -> None:
     operations = (*OPERATIONS_BY_RESOURCE_TYPE[acl.resource_type], Operation.ALL)
     names = ", ".join(each.name for each in operations)
     allowed = f"one that {acl.resource_type.with_article} has: {names}"
-    _require(acl.operation in operations, "operation", acl.operation.name, allowed)
+    _require_valid_field(acl.operation in operations, "operation", acl.operation.name, allowed)
     if acl.name == ANY and not acl.prefixed:
         return
     named = acl.resource_type is not ResourceType.CLUSTER
-    _require(named, "name", acl.name, f"{ANY} for the cluster, and no prefix")
+    _require_valid_field(named, "name", acl.name, f"{ANY} for the cluster, and no prefix")
     if acl.resource_type is ResourceType.MQTT_TOPIC:
         if acl.prefixed:
             is_valid = topic_filters.is_valid_prefix
@@ -135,28 +137,30 @@ def _check_acl(acl: Acl) -> None:
         else:
             is_valid = topic_filters.is_valid_filter
             form = topic_filters.FILTER_DESCRIPTION
-        _require(is_valid(acl.name), "name", acl.name, form)
+        _require_valid_field(is_valid(acl.name), "name", acl.name, form)
         return
     if acl.resource_type is ResourceType.EXCHANGE:
         form = _VHOST_PATTERN + ("(/[^*]{0,255})?" if acl.prefixed else "/[^*]{1,255}")
-        _require_match("name", acl.name, form, _EXCHANGE_DESCRIPTION)
+        _require_field_matches("name", acl.name, form, _EXCHANGE_DESCRIPTION)
         return
     characters = "[a-zA-Z0-9._-]" if acl.resource_type is ResourceType.TOPIC else "[^*]"
     most = SUBJECT_CHARACTERS_MAX if acl.resource_type is ResourceType.SUBJECT else 249
     allowed = f"1 to {most} characters of {characters}, or {ANY} alone; a prefix has no {ANY}"
-    _require_match("name", acl.name, f"{characters}{{1,{most}}}", allowed)
+    _require_field_matches("name", acl.name, f"{characters}{{1,{most}}}", allowed)
 
 
-def _require_match(field: str, value: str, form: str, allowed: str) -> None:
+def _require_field_matches(field: str, value: str, form: str, allowed: str) -> None:
     fits = re.fullmatch(form, value) is not None and value.isprintable()
-    _require(fits, field, value, allowed)
+    _require_valid_field(fits, field, value, allowed)
 
 
 def _require_in_range(field: str, value: int, low: int, high: int) -> None:
-    _require(low <= value <= high, field, value, f"{low} to {high}" if low < high else str(low))
+    _require_valid_field(
+        low <= value <= high, field, value, f"{low} to {high}" if low < high else str(low)
+    )
 
 
-def _require(holds: bool, field: str, value: str | int, allowed: str) -> None:
+def _require_valid_field(holds: bool, field: str, value: str | int, allowed: str) -> None:
     if not holds:
         shown = redact_and_truncate(value, TEXT_CHARACTERS_MAX) if isinstance(value, str) else value
         raise StreamlogError(

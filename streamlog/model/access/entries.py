@@ -91,7 +91,7 @@ KAFKA_RESOURCE_TYPES: Final = (*ORIGINAL_RESOURCE_TYPES, ResourceType.TRANSACTIO
 """The types that Kafka also has."""
 
 
-def principal_of(text: str) -> str:
+def normalize_principal(text: str) -> str:
     """Return `text` as an ACL principal, which begins with "User:" or "Role:". A bare name is a user."""
     for kind in (USER_PREFIX, ROLE_PREFIX):
         if text.lower().startswith(kind.lower()):

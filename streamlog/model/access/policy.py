@@ -33,7 +33,11 @@ from streamlog.model.access.entries import (
     RoleMember,
     User,
 )
-from streamlog.model.access.topic_filters import USER_PLACEHOLDER, MqttAclIndex, levels_of
+from streamlog.model.access.topic_filters import (
+    USER_PLACEHOLDER,
+    MqttAclIndex,
+    split_vhost_and_levels,
+)
 from streamlog.model.internal_topics import (
     ERASURES_TOPIC,
     MAILBOXES_TOPIC,
@@ -85,20 +89,20 @@ class AccessPolicy:
     """An immutable index of a cluster's access entries, which answers permission checks."""
 
     def __init__(self, entries: Iterable[AccessEntry] = ()) -> None:
-        self.cache_token = object()
+        self.identity_for_caches = object()
         """Identifies the policy in a cache, so that idle connections do not keep old policies alive."""
         self.users: dict[str, User] = {}
         self.api_keys: dict[str, ApiKey] = {}
-        self._roles: dict[str, list[str]] = {}
+        self._roles_by_user: dict[str, list[str]] = {}
         self._quotas: dict[str, Quota] = {}
         self._acls: dict[tuple[str, ResourceType], _AclIndex] = {}
         self._mqtt_acls: dict[str, MqttAclIndex] = {}
-        self.denies_mqtt_topics = False
+        self.has_mqtt_deny_acls = False
         for entry in entries:
             match entry:
                 case Acl(resource_type=ResourceType.MQTT_TOPIC):
                     self._mqtt_acls.setdefault(entry.principal, MqttAclIndex()).add(entry)
-                    self.denies_mqtt_topics |= entry.deny
+                    self.has_mqtt_deny_acls |= entry.deny
                 case Acl():
                     if (key := (entry.principal, entry.resource_type)) not in self._acls:
                         self._acls[key] = _AclIndex()
@@ -108,7 +112,7 @@ class AccessPolicy:
                 case ApiKey():
                     self.api_keys[entry.key_id] = entry
                 case RoleMember():
-                    self._roles.setdefault(entry.user, []).append(entry.role)
+                    self._roles_by_user.setdefault(entry.user, []).append(entry.role)
                 case Quota():
                     self._quotas[entry.user] = entry
                 case _:
@@ -120,7 +124,7 @@ class AccessPolicy:
 
     def roles_of(self, user: str, provider_roles: Iterable[str] = ()) -> list[str]:
         """Return the user's roles in sorted order, including the roles from the OpenID provider."""
-        return sorted({*self._roles.get(user, ()), *provider_roles})
+        return sorted({*self._roles_by_user.get(user, ()), *provider_roles})
 
     def principals_of(self, user: str, given_roles: Iterable[str] = ()) -> list[str]:
         """Return the ACL principals that match a user: the user itself, its roles, and "User:*"."""
@@ -133,7 +137,7 @@ class AccessPolicy:
         A user's list is that of `principals_of`. A role's list has only the role.
         """
         named = {principal for principal, _ in self._acls} | {
-            USER_PREFIX + user for user in self._roles
+            USER_PREFIX + user for user in self._roles_by_user
         }
         for each in sorted({*named, *self._mqtt_acls}):
             yield (
@@ -192,7 +196,7 @@ class AccessPolicy:
     def _decide_mqtt_topic(
         self, principals: Sequence[str], operation: Operation, name: str, prefixed: bool
     ) -> AccessDecision:
-        levels = levels_of(name, prefixed=prefixed)
+        levels = split_vhost_and_levels(name, prefixed=prefixed)
         first = principals[0]
         user = (
             first.removeprefix(USER_PREFIX) if first.startswith(USER_PREFIX) else USER_PLACEHOLDER

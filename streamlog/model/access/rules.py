@@ -74,7 +74,7 @@ _DELETE = Operation.DELETE
 _DESCRIBE = Operation.DESCRIBE
 
 
-def _change_rule(*needs: RequiredPermission) -> AccessRule:
+def _rule_with_change_quota(*needs: RequiredPermission) -> AccessRule:
     return AccessRule(needs, quota_kind=QuotaKind.CHANGE)
 
 
@@ -85,7 +85,7 @@ _WRITE_EACH_TOPIC = AccessRule(
     per_entry_permission=_topic(Operation.WRITE), quota_kind=QuotaKind.PRODUCE
 )
 _DESCRIBE_CLUSTER = AccessRule((RequiredPermission(ResourceType.CLUSTER, _DESCRIBE),))
-_ALTER_CLUSTER = _change_rule(RequiredPermission(ResourceType.CLUSTER, Operation.ALTER))
+_ALTER_CLUSTER = _rule_with_change_quota(RequiredPermission(ResourceType.CLUSTER, Operation.ALTER))
 _FORCE_RECOVERY = AccessRule(quota_kind=QuotaKind.CHANGE, callers=AllowedCallers.NODES)
 """Forced recovery needs a node's certificate, because it must work while the users are unreadable.
 """
@@ -148,11 +148,13 @@ RULES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
         "DescribeGroup": AccessRule(
             (_group(_DESCRIBE, "group"),), per_entry_permission=_topic(_DESCRIBE)
         ),
-        "ResetOffsets": _change_rule(_group(_READ, "group"), _topic(_READ, "offsets.topic_id")),
-        "DeleteOffsets": _change_rule(
+        "ResetOffsets": _rule_with_change_quota(
+            _group(_READ, "group"), _topic(_READ, "offsets.topic_id")
+        ),
+        "DeleteOffsets": _rule_with_change_quota(
             _group(_DELETE, "group"), _topic(_READ, "partitions.topic_id")
         ),
-        "DeleteGroup": _change_rule(_group(_DELETE, "group")),
+        "DeleteGroup": _rule_with_change_quota(_group(_DELETE, "group")),
     },
     "streamlog.v1.TransactionService": {
         "FindTransactionCoordinator": AccessRule((_transactions(_DESCRIBE, "transactional_id"),)),
@@ -163,18 +165,20 @@ RULES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
         "EndTransaction": AccessRule((WRITE_TRANSACTIONS,)),
     },
     "streamlog.v1.QueueService": {
-        "CreateQueue": _change_rule(*_DEFINE_QUEUE),
+        "CreateQueue": _rule_with_change_quota(*_DEFINE_QUEUE),
         "AlterQueue": AccessRule(
             _DEFINE_QUEUE, per_entry_permission=_topic(_READ), quota_kind=QuotaKind.CHANGE
         ),
-        "DeleteQueue": _change_rule(_group(_DELETE, "queue")),
-        "PurgeQueue": _change_rule(_group(_DELETE, "queue")),
+        "DeleteQueue": _rule_with_change_quota(_group(_DELETE, "queue")),
+        "PurgeQueue": _rule_with_change_quota(_group(_DELETE, "queue")),
         "SeekQueue": AccessRule(
             (_group(_DELETE, "queue"),),
             per_entry_permission=_topic(_READ),
             quota_kind=QuotaKind.CHANGE,
         ),
-        "ResolveDeadLetters": _change_rule(_group(_DELETE, "queue"), _topic(_READ, "topic")),
+        "ResolveDeadLetters": _rule_with_change_quota(
+            _group(_DELETE, "queue"), _topic(_READ, "topic")
+        ),
         "DescribeQueue": AccessRule((_group(_DESCRIBE, "queue"),)),
         "ListQueues": AccessRule(per_entry_permission=_group(_DESCRIBE)),
         "Receive": AccessRule(
@@ -201,9 +205,11 @@ RULES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
         "Reschedule": AccessRule((_topic(Operation.WRITE, "topic"),)),
     },
     "streamlog.v1.SchemaService": {
-        "RegisterSchema": _change_rule(_WRITE_SUBJECT, _READ_REFERENCES),
+        "RegisterSchema": _rule_with_change_quota(_WRITE_SUBJECT, _READ_REFERENCES),
         # All subjects share the ids, so choosing one needs a permission on all subjects.
-        "ImportSchema": _change_rule(_subject(Operation.WRITE), _WRITE_SUBJECT, _READ_REFERENCES),
+        "ImportSchema": _rule_with_change_quota(
+            _subject(Operation.WRITE), _WRITE_SUBJECT, _READ_REFERENCES
+        ),
         "FindSchema": AccessRule((_READ_SUBJECT, _READ_REFERENCES)),
         "CheckCompatibility": AccessRule((_READ_SUBJECT, _READ_REFERENCES)),
         "GetSchema": AccessRule(per_entry_permission=_subject(_READ)),
@@ -212,15 +218,17 @@ RULES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
         "ListSubjectVersions": AccessRule((_subject(_DESCRIBE, "subject"),)),
         "GetSubjectVersion": AccessRule((_READ_SUBJECT,)),
         "ListReferrers": AccessRule((_subject(_DESCRIBE, "subject"),)),
-        "DeleteSubjectVersions": _change_rule(_subject(_DELETE, "subject")),
+        "DeleteSubjectVersions": _rule_with_change_quota(_subject(_DELETE, "subject")),
         "GetSubjectConfig": AccessRule((_subject(_DESCRIBE, "subject"),)),
-        "AlterSubjectConfig": _change_rule(_subject(Operation.ALTER_CONFIGS, "subject")),
+        "AlterSubjectConfig": _rule_with_change_quota(_subject(Operation.ALTER_CONFIGS, "subject")),
     },
     "streamlog.v1.TransactionAdminService": {
         "ListTransactions": AccessRule(per_entry_permission=_transactions(_DESCRIBE)),
         "DescribeTransaction": AccessRule((_transactions(_DESCRIBE, "transactional_id"),)),
         # Whoever may write with an id can abort its transaction anyway, by taking the id over.
-        "AbortTransaction": _change_rule(_transactions(Operation.WRITE, "transactional_id")),
+        "AbortTransaction": _rule_with_change_quota(
+            _transactions(Operation.WRITE, "transactional_id")
+        ),
     },
     # The core applies MESSAGING_PERMISSIONS to changes of its catalog, and counts and audits them.
     "streamlog.v1.MessagingService": {
@@ -254,10 +262,10 @@ RULES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
         ),
     },
     "streamlog.v1.AdminService": {
-        "CreateTopic": _change_rule(_topic(Operation.CREATE, "name")),
-        "AlterTopic": _change_rule(_topic(Operation.ALTER_CONFIGS, "name")),
-        "AddPartitions": _change_rule(_topic(Operation.ALTER, "name")),
-        "DeleteTopic": _change_rule(_topic(_DELETE, "name")),
+        "CreateTopic": _rule_with_change_quota(_topic(Operation.CREATE, "name")),
+        "AlterTopic": _rule_with_change_quota(_topic(Operation.ALTER_CONFIGS, "name")),
+        "AddPartitions": _rule_with_change_quota(_topic(Operation.ALTER, "name")),
+        "DeleteTopic": _rule_with_change_quota(_topic(_DELETE, "name")),
         "ListTopics": AccessRule(per_entry_permission=_topic(_DESCRIBE)),
         "DescribeTopic": AccessRule((_topic(_DESCRIBE, "name"),)),
         "DescribeCluster": _DESCRIBE_CLUSTER,
@@ -317,7 +325,7 @@ RULES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
 
 
 @dataclass(frozen=True, slots=True)
-class Delegation:
+class DelegatedWorkRule:
     """The permissions needed for work that the cluster does later on a user's behalf.
 
     An example is storing a scheduled message. The work waits while its owner lacks a permission.
@@ -331,24 +339,24 @@ class Delegation:
 _QUEUE_OWNER = "the queue's owner"
 _BOUND_TOPICS = "each bound topic"
 
-DELEGATIONS: Final[Mapping[str, Delegation]] = {
-    "A queue reads and delivers messages": Delegation(
+DELEGATIONS: Final[Mapping[str, DelegatedWorkRule]] = {
+    "A queue reads and delivers messages": DelegatedWorkRule(
         _QUEUE_OWNER, (_topic(_READ, _BOUND_TOPICS),)
     ),
-    "A queue stores dead letters": Delegation(
+    "A queue stores dead letters": DelegatedWorkRule(
         _QUEUE_OWNER, (_topic(_READ, _BOUND_TOPICS), _topic(Operation.WRITE, "dead.letter.topic"))
     ),
-    "A queue holds retention back": Delegation(
+    "A queue holds retention back": DelegatedWorkRule(
         _QUEUE_OWNER, (_topic(Operation.ALTER_CONFIGS, _BOUND_TOPICS),)
     ),
-    "A scheduled message is stored": Delegation(
+    "A scheduled message is stored": DelegatedWorkRule(
         "the user who scheduled it", (_topic(Operation.WRITE, "its topic"),)
     ),
-    "The SQS gateway delivers an SNS message": Delegation(
+    "The SQS gateway delivers an SNS message": DelegatedWorkRule(
         "the subscription's owner",
         (_topic(_READ, "the SNS topic"), _topic(Operation.WRITE, "the subscribed queue's topic")),
     ),
-    "The SQS gateway runs a move task": Delegation(
+    "The SQS gateway runs a move task": DelegatedWorkRule(
         "the user who started it",
         (_topic(_READ, "the source's topics"), _topic(Operation.WRITE, "the destination's topic")),
     ),

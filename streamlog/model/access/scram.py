@@ -67,10 +67,10 @@ def derive_credential(
     `salt` must be SALT_BYTES random bytes that are used for this mechanism only.
     """
     salted = salted_password(mechanism, password, salt, iterations)
-    return credential_from_salted(mechanism, salted, salt, iterations)
+    return credential_from_salted_password(mechanism, salted, salt, iterations)
 
 
-def credential_from_salted(
+def credential_from_salted_password(
     mechanism: str, salted: bytes, salt: bytes, iterations: int
 ) -> ScramCredential:
     """Return the credential for a salted password, which is the form that Kafka's clients send."""
@@ -93,7 +93,7 @@ class ScramServer:
 
     def __init__(self, client_first: bytes) -> None:
         parts = _parse_message(_CLIENT_FIRST, client_first, "client-first")
-        self._header, acts_as, self._transcript, name, self._client_nonce = parts
+        self._gs2_header, acts_as, self._transcript, name, self._client_nonce = parts
         if acts_as not in (None, name):
             raise ScramFailed("a user cannot act as another user")
         self.user = name.replace(b"=2C", b",").replace(b"=3D", b"=").decode(errors="replace")
@@ -112,7 +112,7 @@ class ScramServer:
         signed, binding, nonce, proof = _parse_message(_CLIENT_FINAL, client_final, "client-final")
         # Before version 2.6.1, librdkafka prepends its own nonce a second time.
         nonces = (self._nonce, self._client_nonce + self._nonce)
-        if nonce not in nonces or b64decode(binding) != self._header:
+        if nonce not in nonces or b64decode(binding) != self._gs2_header:
             raise ScramFailed("the client-final-message belongs to another exchange")
         credential = self._credential
         transcript = self._transcript + b"," + signed
@@ -127,7 +127,7 @@ class ScramClient:
     """The client's side of one SCRAM exchange. Each step may raise ScramFailed."""
 
     def __init__(self, mechanism: str, user: str, random: bytes) -> None:
-        self._digest = MECHANISMS[mechanism]
+        self._hash_name = MECHANISMS[mechanism]
         self._nonce = b64encode(random)
         name = user.encode().replace(b"=", b"=3D").replace(b",", b"=2C")
         self._transcript = b"n=%b,r=%b" % (name, self._nonce)
@@ -151,11 +151,11 @@ class ScramClient:
         """Return SCRAM's client-final-message, which proves that the client knows the salted password."""
         signed = b"c=%b,r=%b" % (b64encode(_NO_CHANNEL_BINDING), self._nonce)
         transcript = self._transcript + b"," + signed
-        client_key, stored_key, server_key = _derive_keys(self._digest, salted)
+        client_key, stored_key, server_key = _derive_keys(self._hash_name, salted)
         self._expected_server_final = b"v=" + b64encode(
-            hmac.digest(server_key, transcript, self._digest)
+            hmac.digest(server_key, transcript, self._hash_name)
         )
-        proof = _xor(client_key, hmac.digest(stored_key, transcript, self._digest))
+        proof = _xor(client_key, hmac.digest(stored_key, transcript, self._hash_name))
         return signed + b",p=" + b64encode(proof)
 
     def verify(self, server_final: bytes) -> None:

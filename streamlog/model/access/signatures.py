@@ -36,7 +36,7 @@ class SharedAccessSignature:
     digest: bytes = field(repr=False)
     """The claimed HMAC of `signed_bytes`, in base64."""
 
-    def is_made_with(self, key: ApiKey) -> bool:
+    def is_signed_with(self, key: ApiKey) -> bool:
         """Return whether this key made the signature. The comparison takes constant time."""
         expected = hmac.digest(key.token_hash, self.signed_bytes, "sha256")
         return hmac.compare_digest(b64encode(expected), self.digest)

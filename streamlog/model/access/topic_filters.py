@@ -44,12 +44,12 @@ class _LevelPrefix(str):
     __slots__ = ()
 
 
-def levels_of(name: str, *, prefixed: bool = False) -> Levels:
+def split_vhost_and_levels(name: str, *, prefixed: bool = False) -> Levels:
     """Split the name of an MQTT ACL, `[VHOST:]a/b/c`, into the virtual host and the topic levels."""
     if name == ANY:
         return ("#",)
     if prefixed:
-        *whole, last = levels_of(name)
+        *whole, last = split_vhost_and_levels(name)
         return (*whole, _LevelPrefix(last) if last else "+", "#")
     found = _VHOST.match(name)
     vhost, text = (found[1], name[found.end() :]) if found else (_DEFAULT_VHOST, name)
@@ -58,12 +58,16 @@ def levels_of(name: str, *, prefixed: bool = False) -> Levels:
 
 def is_valid_prefix(name: str) -> bool:
     """Return whether an ACL's name is a valid MQTT topic prefix, as `PREFIX_DESCRIPTION` describes it."""
-    return is_valid_filter(name) and "#" not in name and levels_of(name)[-1] not in _SPECIAL_LEVELS
+    return (
+        is_valid_filter(name)
+        and "#" not in name
+        and split_vhost_and_levels(name)[-1] not in _SPECIAL_LEVELS
+    )
 
 
 def is_valid_filter(name: str) -> bool:
     """Return whether an ACL's name is a valid MQTT topic filter, as `FILTER_DESCRIPTION` describes it."""
-    levels = levels_of(name)[1:]
+    levels = split_vhost_and_levels(name)[1:]
     return (
         name.isprintable()
         and 0 < len("/".join(levels).encode()) <= NAME_BYTES_MAX
@@ -74,7 +78,7 @@ def is_valid_filter(name: str) -> bool:
 
 def acl_name_of_routing_key(vhost: str, key: str) -> str:
     """Return the MQTT topic name under which ACLs cover a routing key of `amq.topic`."""
-    return _acl_name(vhost, topic_of_key(key))
+    return _qualify_with_vhost(vhost, topic_of_key(key))
 
 
 def acl_name_of_binding_key(vhost: str, pattern: str) -> str:
@@ -85,12 +89,14 @@ def acl_name_of_binding_key(vhost: str, pattern: str) -> str:
     words = pattern.split(".")
     before = list(takewhile("#".__ne__, words))
     levels = ["+" if word == "*" else word and topic_of_key(word) for word in before]
-    return _acl_name(vhost, "/".join(levels + ["#"] * (before != words)) or topic_of_key(""))
+    return _qualify_with_vhost(
+        vhost, "/".join(levels + ["#"] * (before != words)) or topic_of_key("")
+    )
 
 
 def routing_key_hint(name: str) -> str:
     """Return a remark for error messages that shows how other protocols spell an MQTT topic."""
-    key = filter_of_pattern("/".join(levels_of(name)[1:]))  # It is its own inverse.
+    key = filter_of_pattern("/".join(split_vhost_and_levels(name)[1:]))  # It is its own inverse.
     return f" (the subject, channel, JMS topic or routing key {key!r})"
 
 
@@ -98,7 +104,7 @@ def acl_warnings(acl: Acl) -> Iterator[str]:
     """Explain why a valid ACL on MQTT topics may not mean what its author intends."""
     if acl.resource_type is not ResourceType.MQTT_TOPIC or (name := acl.name) == ANY:
         return
-    if (meant := _intended_name(name)) != name:
+    if (meant := _guess_intended_filter(name)) != name:
         yield (
             f"in {name!r}, dots and > are ordinary characters; for a NATS subject, a Redis channel"
             f" or a JMS topic, write {meant!r}"
@@ -107,23 +113,23 @@ def acl_warnings(acl: Acl) -> Iterator[str]:
         yield f"{name!r} does not match the topics below it; for those, write '{name}#'"
     if name.startswith(f"{_DEFAULT_VHOST}/"):
         yield f"in {name!r}, 'default' is a level of the topic; a virtual host is written as VHOST:"
-    if (vhost := levels_of(name)[0]) != _DEFAULT_VHOST:
+    if (vhost := split_vhost_and_levels(name)[0]) != _DEFAULT_VHOST:
         yield f"{name!r} applies to the virtual host {vhost!r}"
 
 
-def _intended_name(name: str) -> str:
+def _guess_intended_filter(name: str) -> str:
     """Return the MQTT filter that an ACL's author probably meant, such as `a/b/#` for `a.b.>`.
 
     A name that does not look like a NATS subject or a routing key is returned unchanged.
     """
-    text = "/".join(levels_of(name)[1:])
+    text = "/".join(split_vhost_and_levels(name)[1:])
     levels = text.split("/" if "/" in text else ".")
     if levels[-1] == ">":
         levels[-1] = "#"
     return name.removesuffix(text) + "/".join(levels)
 
 
-def _acl_name(vhost: str, text: str) -> str:
+def _qualify_with_vhost(vhost: str, text: str) -> str:
     part = exchange_resource(vhost, "").removesuffix("/")
     is_plain = part == _DEFAULT_VHOST and text != ANY and not _VHOST.match(text)
     return text if is_plain else f"{part}:{text}"
@@ -145,7 +151,7 @@ def _level_covers(wide: str, narrow: str) -> bool:
     return wide == "+" or (wide == narrow and not isinstance(narrow, _LevelPrefix))
 
 
-def overlaps(first: Levels, second: Levels) -> bool:
+def filters_overlap(first: Levels, second: Levels) -> bool:
     """Return whether some topic matches both filters."""
     for pair in zip_longest(first, second):
         if "#" in pair:
@@ -165,7 +171,7 @@ class MqttAclIndex:
 
     def add(self, acl: Acl) -> None:
         """Add an ACL on MQTT topics to the index."""
-        levels = levels_of(acl.name, prefixed=acl.prefixed)
+        levels = split_vhost_and_levels(acl.name, prefixed=acl.prefixed)
         start = tuple(
             takewhile(
                 lambda x: x not in _SPECIAL_LEVELS and not isinstance(x, _LevelPrefix), levels
@@ -195,5 +201,5 @@ class MqttAclIndex:
             filled = tuple(
                 x for each in levels for x in (own if each == USER_PLACEHOLDER else [each])
             )
-            if (overlaps if acl.deny else covers)(filled, requested_levels):
+            if (filters_overlap if acl.deny else covers)(filled, requested_levels):
                 yield acl

@@ -32,7 +32,7 @@ class HostNameSetting(Setting[str]):
 
 
 @dataclass(frozen=True, slots=True)
-class ProcessesSetting(Setting[str]):
+class ProcessCountSetting(Setting[str]):
     """A setting that holds the number of node processes to run on a host, or "auto"."""
 
     @property

@@ -11,7 +11,7 @@ reports that value, so tools that compare a topic with its declaration find no d
 
 The settings of the cleaner and of tiered storage are a special case, because earlier releases
 accepted them without effect. They travel only as declarations, which every metadata leader accepts, and the leader
-derives the native settings with `derived_overrides`.
+derives the native settings with `overrides_from_kafka_prefixed`.
 """
 
 from __future__ import annotations
@@ -177,7 +177,7 @@ KAFKA_SETTING_NAMES: Final = (
 )
 
 
-def native_keys_of(name: str) -> tuple[str, ...]:
+def native_keys_for_kafka_setting(name: str) -> tuple[str, ...]:
     """Return the keys of streamlog's own topic settings that a Kafka topic setting maps to.
 
     Raises StreamlogError(INVALID_CONFIG) if the name is unknown.
@@ -189,7 +189,9 @@ def native_keys_of(name: str) -> tuple[str, ...]:
     return (NATIVE_KEY_BY_KAFKA_NAME[name],) if name in NATIVE_KEY_BY_KAFKA_NAME else ()
 
 
-def from_kafka(values: Mapping[str, str | None], replication_factor: int) -> dict[str, str]:
+def overrides_from_kafka_settings(
+    values: Mapping[str, str | None], replication_factor: int
+) -> dict[str, str]:
     """Convert Kafka topic settings to overrides of streamlog's own topic settings.
 
     Raises StreamlogError(INVALID_CONFIG), with Kafka's name, for the first value that is refused.
@@ -197,7 +199,7 @@ def from_kafka(values: Mapping[str, str | None], replication_factor: int) -> dic
     overrides: dict[str, str] = {}
     for name in sorted(values, key=lambda name: name != _TIMESTAMP_DIFFERENCE):
         declared, native = _parse_kafka_value(name, values[name])
-        overrides |= dict.fromkeys(native_keys_of(name), native)
+        overrides |= dict.fromkeys(native_keys_for_kafka_setting(name), native)
         majority = replication_factor // 2 + 1
         # Kafka, too, waits for no more replicas than there are.
         if name == _MIN_IN_SYNC and min(int(declared), replication_factor) > majority:
@@ -206,7 +208,7 @@ def from_kafka(values: Mapping[str, str | None], replication_factor: int) -> dic
     return overrides
 
 
-def declaration_overrides(values: Mapping[str, str | None]) -> dict[str, str]:
+def kafka_prefixed_overrides(values: Mapping[str, str | None]) -> dict[str, str]:
     """Return topic overrides with the keys `kafka.NAME`, which remember what a Kafka client has set.
 
     Raises StreamlogError(INVALID_CONFIG).
@@ -217,7 +219,9 @@ def declaration_overrides(values: Mapping[str, str | None]) -> dict[str, str]:
     }
 
 
-def derived_overrides(overrides: Mapping[str, str], names: Iterable[str]) -> dict[str, str]:
+def overrides_from_kafka_prefixed(
+    overrides: Mapping[str, str], names: Iterable[str]
+) -> dict[str, str]:
     """Return an override of each setting in `names` that a Kafka client has set as `kafka.NAME`.
 
     A number above streamlog's maximum becomes unlimited, or else that maximum.
@@ -240,27 +244,29 @@ def is_declaration(key: str) -> bool:
     )
 
 
-def check_declaration(key: str, text: str) -> None:
+def check_kafka_prefixed_override(key: str, text: str) -> None:
     """Raise INVALID_CONFIG unless a `kafka.NAME` override has a valid value in its canonical form."""
     name = key.removeprefix(DECLARED_KEY_PREFIX)
     if text != (declared := _parse_kafka_value(name, text)[0]):
         raise invalid_value_error(key, text, f"write it as {declared!r}")
 
 
-def is_ignored(name: str, text: str) -> bool:
+def is_kafka_setting_ignored(name: str, text: str) -> bool:
     """Return whether this value of a Kafka topic setting is accepted but has no effect in streamlog."""
     if name in _WITHOUT_EFFECT and name not in _ALWAYS_SATISFIED:
-        return _parse_kafka_value(name, text)[0] != _default_of(name)
+        return _parse_kafka_value(name, text)[0] != _kafka_default_text(name)
     return name == "compression.type" and text in _PASS_THROUGH_CODECS
 
 
-def to_kafka(config: TopicConfig, replication_factor: int) -> dict[str, str]:
+def config_to_kafka_settings(config: TopicConfig, replication_factor: int) -> dict[str, str]:
     """Return a topic's effective settings under Kafka's names and in Kafka's notation.
 
     The values in `kafka.NAME` overrides, which remember what Kafka clients have set, are not used.
     """
     values = {
-        name: _default_of(name) for name in _WITHOUT_EFFECT if name not in _REMOVED_IN_KAFKA_4
+        name: _kafka_default_text(name)
+        for name in _WITHOUT_EFFECT
+        if name not in _REMOVED_IN_KAFKA_4
     }
     values[_MIN_IN_SYNC] = str(replication_factor // 2 + 1)
     for name in (*NATIVE_KEY_BY_KAFKA_NAME, *DERIVED_SETTINGS):
@@ -274,7 +280,7 @@ def to_kafka(config: TopicConfig, replication_factor: int) -> dict[str, str]:
     return dict(sorted(values.items()))
 
 
-def declared_values(
+def values_set_by_kafka_clients(
     overrides: Iterable[tuple[str, str]], config: TopicConfig, replication_factor: int
 ) -> dict[str, str]:
     """Return the topic settings that Kafka clients have set, with their original names and values.
@@ -286,7 +292,7 @@ def declared_values(
         if is_declaration(key):
             name = key.removeprefix(DECLARED_KEY_PREFIX)
             with suppress(StreamlogError):  # The replication factor may have changed.
-                native = from_kafka({name: text}, replication_factor)
+                native = overrides_from_kafka_settings({name: text}, replication_factor)
                 if not native or any(config.value_text(k) == v for k, v in native.items()):
                     values[name] = text
     return values
@@ -297,7 +303,7 @@ def split_cleanup_policy(text: str) -> list[str]:
     return list(dict.fromkeys(word.strip() for word in text.split(",")))
 
 
-def _default_of(name: str) -> str:
+def _kafka_default_text(name: str) -> str:
     return _WITHOUT_EFFECT[name].format(_WITHOUT_EFFECT[name].default)
 
 
@@ -306,7 +312,7 @@ def _parse_kafka_value(name: str, raw_text: str | None) -> tuple[str, str]:
 
     The second text is empty if the setting maps to none of streamlog's own.
     """
-    keys = native_keys_of(name)
+    keys = native_keys_for_kafka_setting(name)
     if raw_text is None:
         raise invalid_value_error(name, "null", "give a value, or leave the setting out")
     text = raw_text.strip()

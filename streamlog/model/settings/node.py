@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, Final
 
-from streamlog.model.hosts import is_loopback, is_unspecified
+from streamlog.model.hosts import is_loopback, is_wildcard_address
 from streamlog.model.settings.address import (
     CLEAR_TEXT_PROTOCOLS,
     CLIENTS_LISTENER,
@@ -25,11 +25,11 @@ from streamlog.model.settings.address import (
     host_of,
     port_of,
 )
-from streamlog.model.settings.host import HostNameSetting, NodeIdsSetting, ProcessesSetting
+from streamlog.model.settings.host import HostNameSetting, NodeIdsSetting, ProcessCountSetting
 from streamlog.model.settings.origins import OriginsSetting
 from streamlog.model.settings.proxies import ProxiesSetting, proxies_by_listener
 from streamlog.model.settings.quantity import GIB, KIB, MIB
-from streamlog.model.settings.security import check_security, implied_settings
+from streamlog.model.settings.security import check_security, implied_security_settings
 from streamlog.model.settings.setting import (
     BooleanSetting,
     ChoiceSetting,
@@ -95,7 +95,7 @@ class NodeConfig:
         " version 13.",
     )
     processes: str = setting(
-        ProcessesSetting("1"),
+        ProcessCountSetting("1"),
         "How many nodes the server runs on this machine, each in its own process. They share the"
         " limits on buffers, the journal's size and the disk reserve. Their host.name defaults to"
         " host-ID, where ID is node.id. The value auto means one node for every two cores. Once"
@@ -631,7 +631,7 @@ class NodeConfig:
             object.__setattr__(
                 self, field_name_of(key), each.check(getattr(self, field_name_of(key)))
             )
-        for key, value in implied_settings(self).items():
+        for key, value in implied_security_settings(self).items():
             object.__setattr__(self, field_name_of(key), value)
         check_security(self)
         self._check_addresses()
@@ -663,7 +663,7 @@ class NodeConfig:
         self._check_listeners()
         if not self.advertised:
             object.__setattr__(self, "advertised", self.bind)
-        if is_unspecified(host_of(self.advertised)):
+        if is_wildcard_address(host_of(self.advertised)):
             raise invalid_value_error(
                 "advertised", self.advertised, "an address that others can reach, not a wildcard"
             )
@@ -690,7 +690,7 @@ class NodeConfig:
                 allowed = f"a port other than that of {taken[port]} ({port})"
                 raise invalid_value_error("listeners", each, allowed)
             taken[port] = each.name
-            if is_unspecified(host_of(each.advertised)) or not port_of(each.advertised):
+            if is_wildcard_address(host_of(each.advertised)) or not port_of(each.advertised):
                 allowed = "an advertised address that clients can reach: name=protocol@host:port/host:port"
                 raise invalid_value_error("listeners", each, allowed)
         names = [each.name for each in self.listeners if each.api != GRPC]
@@ -720,7 +720,7 @@ class NodeConfig:
         return any(node_id == self.node_id for node_id, _ in self.controllers)
 
     @property
-    def bootstraps_alone(self) -> bool:
+    def forms_cluster_alone(self) -> bool:
         """Whether the node forms a cluster on its own if its data directory is empty."""
         return self.bootstrap and len(self.controllers) == 1
 

@@ -56,7 +56,7 @@ class SecuritySettingsSource(Protocol):
     def __getitem__(self, key: str) -> Any: ...
 
 
-def implied_settings(config: SecuritySettingsSource) -> dict[str, str]:
+def implied_security_settings(config: SecuritySettingsSource) -> dict[str, str]:
     """Return the security settings that follow from others, by key.
 
     These are the paths of the certificate files in `certs.dir`, and a concrete value for each setting
@@ -85,26 +85,26 @@ def check_security(config: SecuritySettingsSource) -> None:
     """Raise INVALID_CONFIG if the security settings are incomplete or expose an unsecured node."""
     for key, needed in _REQUIRED_BY_SETTING.items():
         if value := config[key]:
-            _require_settings(config, key, value, needed)
+            _require_companion_settings(config, key, value, needed)
     if config["peer.tls"] != "off":
-        _require_settings(config, "peer.tls", config["peer.tls"], _PEER_FILES)
-    _require_settings(
+        _require_companion_settings(config, "peer.tls", config["peer.tls"], _PEER_FILES)
+    _require_companion_settings(
         config,
         "bind.protocol",
         config["bind.protocol"],
         _REQUIRED_BY_PROTOCOL[config["bind.protocol"]],
     )
     for each in config["listeners"]:
-        _require_settings(config, "listeners", each, _REQUIRED_BY_PROTOCOL[each.protocol])
+        _require_companion_settings(config, "listeners", each, _REQUIRED_BY_PROTOCOL[each.protocol])
     for key in ("oidc.issuer", "oidc.jwks.url"):
-        if (url := config[key]) and not is_protected_url(url):
+        if (url := config[key]) and not is_https_or_loopback_url(url):
             raise invalid_value_error(key, url, "an https:// URL, or http:// with a loopback host")
     if not config["oidc.user.claim"]:
         raise invalid_value_error(
             "oidc.user.claim", "", "the name of a claim, such as sub or email"
         )
     if not config["insecure"]:
-        _check_not_exposed(config)
+        _refuse_unsecured_public_bind(config)
 
 
 def missing_security_settings(config: SecuritySettingsSource) -> list[str]:
@@ -125,7 +125,7 @@ def missing_security_settings(config: SecuritySettingsSource) -> list[str]:
     return missing
 
 
-def is_protected_url(url: str) -> bool:
+def is_https_or_loopback_url(url: str) -> bool:
     """Return whether the URL is safe from tampering in transit: HTTPS, or HTTP on loopback."""
     try:
         parts = urlsplit(url)
@@ -137,7 +137,7 @@ def is_protected_url(url: str) -> bool:
     return parts.scheme == "https" or (parts.scheme == "http" and is_loopback(host))
 
 
-def _require_settings(
+def _require_companion_settings(
     config: SecuritySettingsSource, key: str, value: object, needed: tuple[str, ...]
 ) -> None:
     if missing := [each for each in needed if not config[each]]:
@@ -147,7 +147,7 @@ def _require_settings(
         )
 
 
-def _check_not_exposed(config: SecuritySettingsSource) -> None:
+def _refuse_unsecured_public_bind(config: SecuritySettingsSource) -> None:
     loopback = "a loopback address (127.0.0.0/8, ::1, localhost)"
     missing = missing_security_settings(config)
     for each in config.client_listeners:

@@ -104,7 +104,7 @@ def setting(kind: Setting[T], documentation: str, *, live: bool = False) -> T:
 
 def settings_of(config: type[DataclassInstance]) -> Mapping[str, Setting[Any]]:
     """Return the settings that the dataclass declares, by key."""
-    keys = {each: current_key(each.name.replace("_", ".")) for each in fields(config)}
+    keys = {each: resolve_renamed_key(each.name.replace("_", ".")) for each in fields(config)}
     return MappingProxyType(
         {key: replace(each.metadata["setting"], key=key) for each, key in keys.items()}
     )
@@ -298,7 +298,7 @@ def parse_settings(
     """Parse text values by key. Raises StreamlogError(INVALID_CONFIG) for the first invalid one."""
     parsed: dict[str, object] = {}
     for key in sorted(values):
-        setting = settings.get(current_key(key))
+        setting = settings.get(resolve_renamed_key(key))
         if setting is None:
             raise unknown_key_error(key, settings, of_what)
         parsed[setting.key] = setting.parse(values[key])
@@ -322,7 +322,7 @@ def format_for_display(settings: Mapping[str, Setting[Any]], key: str, text: str
     )
 
 
-def current_key(key: str) -> str:
+def resolve_renamed_key(key: str) -> str:
     """Translate a setting's former key to its present one. Any other key is returned unchanged."""
     return next((now for now, before in FORMER_KEYS.items() if key == before), key)
 

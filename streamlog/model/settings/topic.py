@@ -44,7 +44,7 @@ REMOTE_STORAGE: Final = "remote.storage.enable"
 
 
 @dataclass(frozen=True, slots=True)
-class _PolicySetting(ChoiceSetting):
+class _CleanupPolicySetting(ChoiceSetting):
     """The cleanup policy, which is written as a list of words in any order."""
 
     @property
@@ -59,7 +59,7 @@ class _PolicySetting(ChoiceSetting):
 
 
 @dataclass(frozen=True, slots=True)
-class _LocalLimitSetting(IntegerSetting):
+class _LocalRetentionSetting(IntegerSetting):
     """A limit on what a tiered topic keeps on local disks. Kafka's value -2 is read as no limit."""
 
     def parse(self, text: str) -> int:
@@ -115,7 +115,7 @@ class TopicConfig:
         " space and costs the leader more CPU time.",
     )
     cleanup_policy: str = setting(
-        _PolicySetting("delete", ("delete", "compact", "compact,delete")),
+        _CleanupPolicySetting("delete", ("delete", "compact", "compact,delete")),
         "How old records are removed. With delete, the node deletes whole segments that are beyond"
         " the retention. With compact, it keeps the latest record of each key forever and removes"
         " the earlier ones, and the topic refuses records without a key. With compact,delete, it"
@@ -194,12 +194,12 @@ class TopicConfig:
         " retention.bytes deletes them, even if you turn this off. A compacted topic cannot have it.",
     )
     local_retention_ms: int = setting(
-        _LocalLimitSetting(DAY_MS, 0, 100 * YEAR_MS, unlimited=UNLIMITED),
+        _LocalRetentionSetting(DAY_MS, 0, 100 * YEAR_MS, unlimited=UNLIMITED),
         "How long records stay on the nodes' disks if remote.storage.enable is set. A segment moves"
         " to the object store when all its records are older than this.",
     )
     local_retention_bytes: int = setting(
-        _LocalLimitSetting(UNLIMITED, 0, 2**62, unlimited=UNLIMITED),
+        _LocalRetentionSetting(UNLIMITED, 0, 2**62, unlimited=UNLIMITED),
         "How much data each partition keeps on the nodes' disks if remote.storage.enable is set."
         " Older segments move to the object store. Allow for two more segments on each disk.",
     )

@@ -71,7 +71,7 @@ class _MeasuredFile:
         self._file = file
         self._clock = clock
         self._counters = counters
-        self._write_operation = durable
+        self._write_metric_label = durable
         self.path = file.path
         self.read_nowait: Callable[[int, int], bytes | None] = file.read_nowait
         self.read = file.read
@@ -81,7 +81,7 @@ class _MeasuredFile:
         self.close = file.close
 
     async def write_durable(self, offset: int, buffers: Sequence[bytes]) -> None:
-        watch = _OperationTimer(self._clock, self._counters, self._write_operation)
+        watch = _OperationTimer(self._clock, self._counters, self._write_metric_label)
         try:
             await self._file.write_durable(offset, buffers)
         except OSError:

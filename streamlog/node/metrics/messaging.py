@@ -41,7 +41,7 @@ def sample_messaging(samples: MetricSamples, messaging: MessagingRuntime) -> Non
         ("streamlog_messaging_channels", sum(len(each.channels) for each in sessions)),
         (
             "streamlog_messaging_consumers",
-            core.consumer_shares.used + core.relay.routes.subscription_shares.used,
+            core.consumer_limit.used + core.relay.routes.subscription_limit.used,
         ),
         ("streamlog_messaging_unstored_bytes", core.destinations.unstored_bytes.used),
         ("streamlog_messaging_transient_bytes", hosts.memory.used),
@@ -49,33 +49,33 @@ def sample_messaging(samples: MetricSamples, messaging: MessagingRuntime) -> Non
         ("streamlog_messaging_catalog_entries", len(core.mirror.topology.entries)),
         ("streamlog_messaging_queues_with_problems", len({*stuck, *failed})),
     ):
-        samples.add_number(name, value)
+        samples.add_counter_or_gauge(name, value)
     for each in MESSAGE_OUTCOMES:
-        samples.add_number(
+        samples.add_counter_or_gauge(
             "streamlog_messaging_messages_total", core.destinations.counters[each], each
         )
     if core.catalog_replicas.topic.known_topic is not None:
-        samples.add_number("streamlog_messaging_catalog_current", core.mirror.is_current)
+        samples.add_counter_or_gauge("streamlog_messaging_catalog_current", core.mirror.is_current)
     protocols = Counter(each.details.get("protocol", "") for each in sessions)
     for protocol, count in protocols.items():
-        samples.add_number("streamlog_messaging_protocol_connections", count, protocol)
+        samples.add_counter_or_gauge("streamlog_messaging_protocol_connections", count, protocol)
     if core.hub_runner.hubs:
-        _sample_hubs(samples, list(core.hub_runner.hubs.values()), core.clock.monotonic_ms())
+        _sample_mqtt_hubs(samples, list(core.hub_runner.hubs.values()), core.clock.monotonic_ms())
 
 
-def _sample_hubs(samples: MetricSamples, hubs: list[Hub], now_ms: float) -> None:
+def _sample_mqtt_hubs(samples: MetricSamples, hubs: list[Hub], now_ms: float) -> None:
     found = merge_hub_descriptions([describe_hub(each, now_ms) for each in hubs])
-    samples.add_number("streamlog_mqtt_sessions", found.sessions)
+    samples.add_counter_or_gauge("streamlog_mqtt_sessions", found.sessions)
     mailboxes = [each.state.mailboxes for each in hubs]
     full = sum(sum(map(each.is_nearly_full, each.non_empty)) for each in mailboxes)
-    samples.add_number("streamlog_mqtt_full_sessions", full)
-    samples.add_number("streamlog_mqtt_retained_messages", found.retained)
-    samples.add_number("streamlog_mqtt_stuck_destinations", len(found.problems))
+    samples.add_counter_or_gauge("streamlog_mqtt_full_sessions", full)
+    samples.add_counter_or_gauge("streamlog_mqtt_retained_messages", found.retained)
+    samples.add_counter_or_gauge("streamlog_mqtt_stuck_destinations", len(found.problems))
     for name, limit in sorted(found.limits.items()):
-        samples.add_number("streamlog_mqtt_used_ratio", found.used[name] / limit, name)
+        samples.add_counter_or_gauge("streamlog_mqtt_used_ratio", found.used[name] / limit, name)
 
 
-def sample_stored_queue(samples: MetricSamples, messaging: MessagingRuntime, name: str) -> None:
+def sample_if_delay_queue(samples: MetricSamples, messaging: MessagingRuntime, name: str) -> None:
     """Set the metric `streamlog_messaging_queue_delays` if the queue is used only to delay messages.
 
     Such a queue has a message TTL and a dead-letter exchange, but no consumers.
@@ -84,4 +84,4 @@ def sample_stored_queue(samples: MetricSamples, messaging: MessagingRuntime, nam
     if host is not None and not host.consumers.all:
         options = queue_options(host.queue.arguments)
         if options.message_ttl_ms is not None and options.dead_letter_exchange is not None:
-            samples.add_number("streamlog_messaging_queue_delays", 1, name)
+            samples.add_counter_or_gauge("streamlog_messaging_queue_delays", 1, name)

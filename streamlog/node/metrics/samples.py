@@ -44,13 +44,15 @@ class MetricSamples:
     def __init__(self) -> None:
         self.values: dict[str, dict[LabelValues, SampleValue]] = {}
 
-    def add_number(self, name: str, value: float, *labels: str) -> None:
+    def add_counter_or_gauge(self, name: str, value: float, *labels: str) -> None:
         """Record the value of a counter or a gauge."""
         self._add_sample(name, value, labels, MetricKind.COUNTER, MetricKind.GAUGE)
 
     def add_histogram_ms(self, name: str, histogram: Histogram, *labels: str) -> None:
         """Record a histogram, converting milliseconds to seconds."""
-        buckets = tuple((bound / _MS_PER_SECOND, count) for bound, count in histogram.cumulative())
+        buckets = tuple(
+            (bound / _MS_PER_SECOND, count) for bound, count in histogram.cumulative_counts()
+        )
         self._add_sample(
             name,
             HistogramValue(buckets, histogram.total / _MS_PER_SECOND),

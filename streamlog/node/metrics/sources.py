@@ -27,9 +27,9 @@ from streamlog.node.metrics.catalog import (
 )
 from streamlog.node.metrics.counters import NodeCounters
 from streamlog.node.metrics.measured_disk import DURABLE_OPERATIONS
-from streamlog.node.metrics.messaging import sample_messaging, sample_stored_queue
+from streamlog.node.metrics.messaging import sample_if_delay_queue, sample_messaging
 from streamlog.node.metrics.samples import MetricSamples
-from streamlog.node.metrics.survey import DiskUsage, ReplicaSurvey, most_lagging
+from streamlog.node.metrics.survey import DiskUsage, ReplicaSurvey, most_lagging_partitions
 from streamlog.node.parts import NodeParts
 from streamlog.partitions.counters import TrafficCounters
 from streamlog.transactions import machine
@@ -39,26 +39,26 @@ def sample_counters(samples: MetricSamples, counters: NodeCounters) -> None:
     """Add the node-wide metrics for calls, connections, errors, latencies and fsyncs to `samples`."""
     samples.add_histogram_ms("streamlog_event_loop_lag_seconds", counters.loop_lag_ms)
     _sample_calls(samples, counters.calls)
-    samples.add_number("streamlog_connections_open", counters.connections)
-    samples.add_number("streamlog_connections_limit", counters.connections_max)
+    samples.add_counter_or_gauge("streamlog_connections_open", counters.connections)
+    samples.add_counter_or_gauge("streamlog_connections_limit", counters.connections_max)
     traffic = counters.traffic
     failed_logins = 0
     for (method, reason), count in sorted(traffic.error_counts.items()):
-        samples.add_number("streamlog_node_errors_total", count, method, reason)
+        samples.add_counter_or_gauge("streamlog_node_errors_total", count, method, reason)
         failed_logins += count if reason == Reason.AUTHENTICATION_FAILED.name else 0
     # Always report it, even as 0: Prometheus sees no increase in a series that begins with a burst.
-    samples.add_number("streamlog_logins_failed_total", failed_logins)
-    samples.add_histogram_ms("streamlog_produce_latency_seconds", traffic.produce_ms)
+    samples.add_counter_or_gauge("streamlog_logins_failed_total", failed_logins)
+    samples.add_histogram_ms("streamlog_produce_latency_seconds", traffic.produce_latency_ms)
     samples.add_histogram_ms("streamlog_commit_latency_seconds", traffic.commit_ms)
-    samples.add_number("streamlog_fetch_disk_reads_total", traffic.disk_fetches)
-    samples.add_number(
-        "streamlog_budget_waits_total", traffic.stream_budget_waits, "produce_stream"
+    samples.add_counter_or_gauge("streamlog_fetch_disk_reads_total", traffic.disk_fetches)
+    samples.add_counter_or_gauge(
+        "streamlog_budget_waits_total", traffic.produce_stream_pauses, "produce_stream"
     )
     for operation in DURABLE_OPERATIONS:
         samples.add_histogram_ms(
             "streamlog_fsync_seconds", counters.disk.durations_ms[operation], operation
         )
-        samples.add_number(
+        samples.add_counter_or_gauge(
             "streamlog_fsync_failures_total", counters.disk.failures[operation], operation
         )
 
@@ -66,19 +66,21 @@ def sample_counters(samples: MetricSamples, counters: NodeCounters) -> None:
 def sample_certificates(samples: MetricSamples, security: NodeSecurity) -> None:
     """Add the expiry time of the node's certificates to `samples`, if the node has certificates."""
     if expiry_ms := security.certificate_expires_at_ms:
-        samples.add_number("streamlog_certificate_expiry_timestamp_seconds", expiry_ms / 1_000)
-        samples.add_number("streamlog_certificate_renewal_due", security.renewal_due)
+        samples.add_counter_or_gauge(
+            "streamlog_certificate_expiry_timestamp_seconds", expiry_ms / 1_000
+        )
+        samples.add_counter_or_gauge("streamlog_certificate_renewal_due", security.renewal_due)
 
 
 def _sample_calls(samples: MetricSamples, calls: CallCounters) -> None:
     for method, counted in sorted(calls.unary.items()):
-        samples.add_number("streamlog_node_calls_total", counted.begun_calls, method)
+        samples.add_counter_or_gauge("streamlog_node_calls_total", counted.begun_calls, method)
         samples.add_summary(
             "streamlog_node_call_seconds", counted.ended_calls, counted.total_duration_ms, method
         )
     for method, counted in sorted(calls.streams.items()):
-        samples.add_number("streamlog_node_calls_total", counted.begun_calls, method)
-        samples.add_number("streamlog_node_streams_open", counted.open_calls, method)
+        samples.add_counter_or_gauge("streamlog_node_calls_total", counted.begun_calls, method)
+        samples.add_counter_or_gauge("streamlog_node_streams_open", counted.open_calls, method)
 
 
 def sample_node_parts(
@@ -94,7 +96,7 @@ def sample_node_parts(
     The node must have joined its cluster. `config` holds its current settings.
     """
     view = parts.cluster.view
-    samples.add_number(
+    samples.add_counter_or_gauge(
         "streamlog_node_info",
         1,
         str(config.node_id),
@@ -103,21 +105,27 @@ def sample_node_parts(
         VERSION,
     )
     clock = parts.clock
-    samples.add_number("streamlog_node_clock_ahead_seconds", clock.own_ahead_ms / 1_000)
-    samples.add_number("streamlog_node_clock_certain", clock.deletion_time_ms() is not None)
+    samples.add_counter_or_gauge(
+        "streamlog_node_clock_ahead_seconds", clock.own_clock_ahead_ms / 1_000
+    )
+    samples.add_counter_or_gauge(
+        "streamlog_node_clock_certain", clock.deletion_time_ms() is not None
+    )
     for usage in QuotaKind:
         throttled_s = parts.access.quotas.throttled_ms[usage] / 1_000
-        samples.add_number("streamlog_quota_throttled_seconds_total", throttled_s, usage.value)
+        samples.add_counter_or_gauge(
+            "streamlog_quota_throttled_seconds_total", throttled_s, usage.value
+        )
     _sample_topics(samples, counters.traffic, view)
-    _sample_budgets(samples, parts)
+    _sample_memory_budgets(samples, parts)
     _sample_storage(samples, parts, config)
-    _sample_damage(samples, parts)
+    _sample_storage_damage(samples, parts)
     _sample_disk_usage(samples, view, survey)
-    _sample_cleaning(samples, parts, survey)
-    _sample_tiers(samples, parts, survey)
+    _sample_log_cleaner(samples, parts, survey)
+    _sample_tiered_storage(samples, parts, survey)
     _sample_partitions(samples, parts, survey)
     _sample_replication(samples, parts)
-    _sample_groups(samples, parts, config, monotonic_ms)
+    _sample_consumer_groups(samples, parts, config, monotonic_ms)
     _sample_queues(samples, parts)
     sample_messaging(samples, parts.messaging)
     _sample_transactions(samples, parts, survey)
@@ -142,25 +150,29 @@ def _sample_topics(samples: MetricSamples, counters: TrafficCounters, view: Clus
             ("streamlog_fetch_bytes_total", counted.fetched_bytes),
             ("streamlog_fetch_follower_bytes_total", counted.follower_fetched_bytes),
         ):
-            samples.add_number(name, value, topic.name)
+            samples.add_counter_or_gauge(name, value, topic.name)
 
 
-def _sample_budgets(samples: MetricSamples, parts: NodeParts) -> None:
+def _sample_memory_budgets(samples: MetricSamples, parts: NodeParts) -> None:
     data = parts.data
     replication = parts.raft.budget
-    subscribe = parts.native.records.large_budget
+    subscribe = parts.native.records.large_message_budget
     for name, used, limit in (
         ("produce", data.produce_budget.used, data.produce_budget.limit),
         ("fetch", data.fetch_budget.used, data.fetch_budget.limit),
         ("subscribe", subscribe.used, subscribe.limit),
-        ("uncommitted", replication.uncommitted_bytes, replication.uncommitted_max),
-        ("received", replication.unsynced_bytes, replication.unsynced_max),
+        ("uncommitted", replication.uncommitted_bytes, replication.uncommitted_bytes_max),
+        ("received", replication.unsynced_bytes, replication.unsynced_bytes_max),
     ):
-        samples.add_number("streamlog_budget_used_bytes", used, name)
-        samples.add_number("streamlog_budget_limit_bytes", limit, name)
-    samples.add_number("streamlog_budget_waits_total", data.produce_budget.wait_count, "produce")
-    samples.add_number("streamlog_budget_waits_total", data.fetch_budget.wait_count, "fetch")
-    samples.add_number("streamlog_budget_waits_total", subscribe.wait_count, "subscribe")
+        samples.add_counter_or_gauge("streamlog_budget_used_bytes", used, name)
+        samples.add_counter_or_gauge("streamlog_budget_limit_bytes", limit, name)
+    samples.add_counter_or_gauge(
+        "streamlog_budget_waits_total", data.produce_budget.wait_count, "produce"
+    )
+    samples.add_counter_or_gauge(
+        "streamlog_budget_waits_total", data.fetch_budget.wait_count, "fetch"
+    )
+    samples.add_counter_or_gauge("streamlog_budget_waits_total", subscribe.wait_count, "subscribe")
 
 
 def _sample_storage(samples: MetricSamples, parts: NodeParts, config: NodeConfig) -> None:
@@ -173,7 +185,7 @@ def _sample_storage(samples: MetricSamples, parts: NodeParts, config: NodeConfig
         ("streamlog_storage_appended_bytes_total", counters.appended_bytes),
         ("streamlog_storage_direct_bytes_total", counters.direct_bytes),
         ("streamlog_storage_unwritten_bytes", store.unwritten_bytes),
-        ("streamlog_storage_oldest_write_seconds", parts.raft.oldest_write_ms / 1_000),
+        ("streamlog_storage_oldest_write_seconds", parts.raft.longest_write_wait_ms / 1_000),
         ("streamlog_journal_flushes_total", counters.flushes),
         ("streamlog_journal_frames_total", counters.frames),
         ("streamlog_journal_live_bytes", journal.live_bytes),
@@ -189,16 +201,16 @@ def _sample_storage(samples: MetricSamples, parts: NodeParts, config: NodeConfig
         ("streamlog_segment_files_open", files.open_count),
         ("streamlog_segment_files_limit", files.limit),
     ):
-        samples.add_number(name, value)
+        samples.add_counter_or_gauge(name, value)
     for file, written in (
         ("journal", counters.journal_bytes),
         ("segment", counters.segment_bytes),
         ("checkpoint", counters.checkpoint_bytes),
     ):
-        samples.add_number("streamlog_storage_written_bytes_total", written, file)
+        samples.add_counter_or_gauge("streamlog_storage_written_bytes_total", written, file)
 
 
-def _sample_damage(samples: MetricSamples, parts: NodeParts) -> None:
+def _sample_storage_damage(samples: MetricSamples, parts: NodeParts) -> None:
     damage = parts.store.damage
     scrubber = parts.cluster.scrubber
     for name, value in (
@@ -207,12 +219,12 @@ def _sample_damage(samples: MetricSamples, parts: NodeParts) -> None:
         ("streamlog_storage_damaged_ranges_mended_total", damage.repaired_count),
         ("streamlog_scrub_bytes_total", scrubber.scrubbed_bytes),
     ):
-        samples.add_number(name, value)
+        samples.add_counter_or_gauge(name, value)
     for result, rounds in (
         ("complete", scrubber.complete_rounds),
         ("incomplete", scrubber.incomplete_rounds),
     ):
-        samples.add_number("streamlog_scrub_rounds_total", rounds, result)
+        samples.add_counter_or_gauge("streamlog_scrub_rounds_total", rounds, result)
 
 
 def _sample_disk_usage(samples: MetricSamples, view: ClusterView, survey: ReplicaSurvey) -> None:
@@ -223,18 +235,26 @@ def _sample_disk_usage(samples: MetricSamples, view: ClusterView, survey: Replic
             is_of_queue = view.purpose_of(topic) == QUEUE_PURPOSE
             uses.setdefault(STORED_QUEUES_LABEL if is_of_queue else topic.name, []).append(use)
             if (kept_ms := topic.config.effective_retention_ms) != UNLIMITED:
-                samples.add_number("streamlog_topic_retention_seconds", kept_ms / 1_000, topic.name)
+                samples.add_counter_or_gauge(
+                    "streamlog_topic_retention_seconds", kept_ms / 1_000, topic.name
+                )
     for name, some in uses.items():
-        samples.add_number("streamlog_topic_disk_bytes", sum(use.size_bytes for use in some), name)
-        samples.add_number("streamlog_topic_segments", sum(use.segments for use in some), name)
-        samples.add_number("streamlog_topic_replicas", sum(use.replicas for use in some), name)
+        samples.add_counter_or_gauge(
+            "streamlog_topic_disk_bytes", sum(use.size_bytes for use in some), name
+        )
+        samples.add_counter_or_gauge(
+            "streamlog_topic_segments", sum(use.segments for use in some), name
+        )
+        samples.add_counter_or_gauge(
+            "streamlog_topic_replicas", sum(use.replicas for use in some), name
+        )
 
 
-def _sample_cleaning(samples: MetricSamples, parts: NodeParts, survey: ReplicaSurvey) -> None:
+def _sample_log_cleaner(samples: MetricSamples, parts: NodeParts, survey: ReplicaSurvey) -> None:
     cleaner = parts.data.cleaner
-    samples.add_number("streamlog_cleaner_passes_total", cleaner.passes)
-    samples.add_number("streamlog_cleaner_read_bytes_total", cleaner.read_bytes)
-    samples.add_number("streamlog_cleaner_removed_records_total", cleaner.removed_records)
+    samples.add_counter_or_gauge("streamlog_cleaner_passes_total", cleaner.passes)
+    samples.add_counter_or_gauge("streamlog_cleaner_read_bytes_total", cleaner.read_bytes)
+    samples.add_counter_or_gauge("streamlog_cleaner_removed_records_total", cleaner.removed_records)
     for topic_id, replicas in survey.cleaning_by_topic.items():
         if (topic := parts.cluster.view.topic_by_id(topic_id)) is None:
             continue
@@ -247,15 +267,15 @@ def _sample_cleaning(samples: MetricSamples, parts: NodeParts, survey: ReplicaSu
             ("streamlog_cleaner_unreadable_replicas", sum(r.refuses_readers for r in replicas)),
             ("streamlog_cleaner_postponed_seconds", max(r.postponed_ms for r in replicas) / 1_000),
         ):
-            samples.add_number(name, value, topic.name)
+            samples.add_counter_or_gauge(name, value, topic.name)
 
 
-def _sample_tiers(samples: MetricSamples, parts: NodeParts, survey: ReplicaSurvey) -> None:
+def _sample_tiered_storage(samples: MetricSamples, parts: NodeParts, survey: ReplicaSurvey) -> None:
     cache = parts.data.remote_cache
-    samples.add_number("streamlog_tier_written_bytes_total", cache.store.written_bytes)
-    samples.add_number("streamlog_tier_read_bytes_total", cache.store.read_bytes)
-    samples.add_number("streamlog_tier_failed_requests_total", cache.store.failures)
-    samples.add_number("streamlog_tier_cache_bytes", cache.used_bytes)
+    samples.add_counter_or_gauge("streamlog_tier_written_bytes_total", cache.store.written_bytes)
+    samples.add_counter_or_gauge("streamlog_tier_read_bytes_total", cache.store.read_bytes)
+    samples.add_counter_or_gauge("streamlog_tier_failed_requests_total", cache.store.failures)
+    samples.add_counter_or_gauge("streamlog_tier_cache_bytes", cache.used_bytes)
     for topic_id, replicas in survey.tiers_by_topic.items():
         if (topic := parts.cluster.view.topic_by_id(topic_id)) is None:
             continue
@@ -266,7 +286,7 @@ def _sample_tiers(samples: MetricSamples, parts: NodeParts, survey: ReplicaSurve
             ("streamlog_tier_due_seconds", max((each.due_ms for each in led), default=0) / 1_000),
             ("streamlog_tier_failing_replicas", sum(bool(r.status.failure) for r in replicas)),
         ):
-            samples.add_number(name, value, topic.name)
+            samples.add_counter_or_gauge(name, value, topic.name)
 
 
 def _sample_partitions(samples: MetricSamples, parts: NodeParts, survey: ReplicaSurvey) -> None:
@@ -276,7 +296,7 @@ def _sample_partitions(samples: MetricSamples, parts: NodeParts, survey: Replica
         ("without_leader", survey.without_leader),
         ("failed", survey.failed),
     ):
-        samples.add_number("streamlog_partitions", count, state)
+        samples.add_counter_or_gauge("streamlog_partitions", count, state)
     for reason, count in (
         ("behind", survey.behind),
         ("unheard", survey.unheard),
@@ -284,25 +304,31 @@ def _sample_partitions(samples: MetricSamples, parts: NodeParts, survey: Replica
         ("missing", survey.missing),
         ("lost", len(parts.cluster.lost_replicas)),
     ):
-        samples.add_number("streamlog_partitions_not_caught_up", count, reason)
-    samples.add_number("streamlog_partitions_under_replicated", survey.under_replicated)
-    samples.add_number("streamlog_replication_own_lag_records", sum(survey.own_lag.values()))
-    for (topic_id, number), lag in most_lagging(survey.lag_of_led):
+        samples.add_counter_or_gauge("streamlog_partitions_not_caught_up", count, reason)
+    samples.add_counter_or_gauge("streamlog_partitions_under_replicated", survey.under_replicated)
+    samples.add_counter_or_gauge(
+        "streamlog_replication_own_lag_records", sum(survey.own_lag.values())
+    )
+    for (topic_id, number), lag in most_lagging_partitions(survey.lag_of_led):
         topic = parts.cluster.view.topic_by_id(topic_id)
         if topic is not None:
-            samples.add_number(
+            samples.add_counter_or_gauge(
                 "streamlog_replication_partition_lag_records", lag, topic.name, str(number)
             )
     for node_id in sorted(parts.raft.neighbours()):
         lag = survey.lag_by_node.get(node_id, 0)
-        samples.add_number("streamlog_replication_lag_records", lag, str(node_id))
+        samples.add_counter_or_gauge("streamlog_replication_lag_records", lag, str(node_id))
 
 
 def _sample_replication(samples: MetricSamples, parts: NodeParts) -> None:
     groups = parts.raft
     for node_id, (connected, queued_bytes) in sorted(groups.peer_queues().items()):
-        samples.add_number("streamlog_replication_peer_connected", connected, str(node_id))
-        samples.add_number("streamlog_replication_queue_bytes", queued_bytes, str(node_id))
+        samples.add_counter_or_gauge(
+            "streamlog_replication_peer_connected", connected, str(node_id)
+        )
+        samples.add_counter_or_gauge(
+            "streamlog_replication_queue_bytes", queued_bytes, str(node_id)
+        )
     counters = groups.counters
     for name, value in (
         ("streamlog_elections_started_total", counters.elections_started),
@@ -312,23 +338,25 @@ def _sample_replication(samples: MetricSamples, parts: NodeParts) -> None:
         ("streamlog_replication_copied_bytes_total", groups.copied_bytes),
         ("streamlog_replication_dropped_messages_total", groups.dropped_messages),
     ):
-        samples.add_number(name, value)
+        samples.add_counter_or_gauge(name, value)
 
 
-def _sample_groups(
+def _sample_consumer_groups(
     samples: MetricSamples, parts: NodeParts, config: NodeConfig, monotonic_ms: float
 ) -> None:
     watch = parts.native.group_watch
     counters = watch.counters
     report = watch.latest_report
-    samples.add_number("streamlog_groups_commits_total", counters.commits)
-    samples.add_number("streamlog_groups_committed_positions_total", counters.committed_offsets)
+    samples.add_counter_or_gauge("streamlog_groups_commits_total", counters.commits)
+    samples.add_counter_or_gauge(
+        "streamlog_groups_committed_positions_total", counters.committed_offsets
+    )
     for cause, count in counters.rebalances.items():
-        samples.add_number("streamlog_groups_rebalances_total", count, cause.name.lower())
+        samples.add_counter_or_gauge("streamlog_groups_rebalances_total", count, cause.name.lower())
     if report is None or not config.groups_survey_ms:
         return  # Without surveys, the values would be stale.
     for phase, count in report.phases.items():
-        samples.add_number("streamlog_groups", count, phase.name.lower())
+        samples.add_counter_or_gauge("streamlog_groups", count, phase.name.lower())
     for name, value in (
         ("streamlog_groups_members", report.members),
         ("streamlog_groups_members_stalled", report.members_stalled),
@@ -336,27 +364,33 @@ def _sample_groups(
         ("streamlog_groups_positions_unmeasured", report.unmeasured),
         ("streamlog_groups_survey_age_seconds", (monotonic_ms - report.taken_at_ms) / 1_000),
     ):
-        samples.add_number(name, value)
+        samples.add_counter_or_gauge(name, value)
     for group in report.groups:
-        samples.add_number("streamlog_group_members", group.members, group.group)
-        samples.add_number("streamlog_group_total_lag_records", group.records, group.group)
-        samples.add_number("streamlog_group_longest_lag_seconds", group.lag_ms / 1_000, group.group)
+        samples.add_counter_or_gauge("streamlog_group_members", group.members, group.group)
+        samples.add_counter_or_gauge(
+            "streamlog_group_total_lag_records", group.records, group.group
+        )
+        samples.add_counter_or_gauge(
+            "streamlog_group_longest_lag_seconds", group.lag_ms / 1_000, group.group
+        )
     for each in report.partitions:
         topic = parts.cluster.view.topic_by_id(each.partition.topic_id)
         if topic is not None:
             labels = (each.group, topic.name, str(each.partition.partition))
-            samples.add_number("streamlog_group_lag_records", each.records, *labels)
-            samples.add_number("streamlog_group_lag_seconds", each.lag_ms / 1_000, *labels)
+            samples.add_counter_or_gauge("streamlog_group_lag_records", each.records, *labels)
+            samples.add_counter_or_gauge(
+                "streamlog_group_lag_seconds", each.lag_ms / 1_000, *labels
+            )
 
 
 def _sample_queues(samples: MetricSamples, parts: NodeParts) -> None:
     queues = parts.queues.coordinators.running_queues()
-    samples.add_number("streamlog_queues", len(queues))
+    samples.add_counter_or_gauge("streamlog_queues", len(queues))
     for queue in heapq.nlargest(QUEUES_SHOWN_MAX, queues, key=lambda each: each.open_count):
         status = queue.description().status
-        sample_stored_queue(samples, parts.messaging, queue.name)
+        sample_if_delay_queue(samples, parts.messaging, queue.name)
         for state in ("ready", "leased", "delayed", "dead"):
-            samples.add_number(
+            samples.add_counter_or_gauge(
                 "streamlog_queue_messages", getattr(status, state), queue.name, state
             )
         for name, value in (
@@ -377,7 +411,7 @@ def _sample_queues(samples: MetricSamples, parts: NodeParts) -> None:
             ("streamlog_queue_deleted_total", status.totals.deleted),
             ("streamlog_queue_lost_total", status.totals.deleted - status.totals.cleaned),
         ):
-            samples.add_number(name, value, queue.name)
+            samples.add_counter_or_gauge(name, value, queue.name)
 
 
 def _sample_transactions(samples: MetricSamples, parts: NodeParts, survey: ReplicaSurvey) -> None:
@@ -392,13 +426,17 @@ def _sample_transactions(samples: MetricSamples, parts: NodeParts, survey: Repli
         ("streamlog_transactional_ids", sum(ids)),
         ("streamlog_transactional_ids_used_ratio", max(ids, default=0) / machine.IDS_MAX),
     ):
-        samples.add_number(name, value)
+        samples.add_counter_or_gauge(name, value)
     for topic_id, led in survey.transactions_by_topic.items():
         if (topic := parts.cluster.view.topic_by_id(topic_id)) is not None:
             open_s = max(each.oldest_open_ms for each in led) / 1_000
             used = max(each.aborted_count / each.aborted_limit for each in led)
-            samples.add_number("streamlog_transaction_oldest_open_seconds", open_s, topic.name)
-            samples.add_number("streamlog_transactions_aborted_used_ratio", used, topic.name)
+            samples.add_counter_or_gauge(
+                "streamlog_transaction_oldest_open_seconds", open_s, topic.name
+            )
+            samples.add_counter_or_gauge(
+                "streamlog_transactions_aborted_used_ratio", used, topic.name
+            )
 
 
 def _sample_registry(samples: MetricSamples, parts: NodeParts) -> None:
@@ -406,29 +444,35 @@ def _sample_registry(samples: MetricSamples, parts: NodeParts) -> None:
         if coordinator.is_leading:
             state = coordinator.state
             used_bytes = sum(state.bytes_by_user.values())
-            samples.add_number("streamlog_registry_schemas", len(state.schemas))
-            samples.add_number("streamlog_registry_used_ratio", used_bytes / REGISTRY_BYTES_MAX)
+            samples.add_counter_or_gauge("streamlog_registry_schemas", len(state.schemas))
+            samples.add_counter_or_gauge(
+                "streamlog_registry_used_ratio", used_bytes / REGISTRY_BYTES_MAX
+            )
 
 
 def _sample_cluster(samples: MetricSamples, parts: NodeParts, node_id: NodeId) -> None:
     view = parts.cluster.view
     metadata = parts.raft.groups.get(METADATA_GROUP)
     live = parts.raft.live_nodes()
-    samples.add_number("streamlog_metadata_applied_offset", view.metadata_offset)
+    samples.add_counter_or_gauge("streamlog_metadata_applied_offset", view.metadata_offset)
     if metadata is not None:
-        samples.add_number("streamlog_metadata_commit_offset", metadata.commit_end)
-        samples.add_number("streamlog_metadata_term", metadata.term)
-        samples.add_number("streamlog_metadata_leader", metadata.role is Role.LEADER)
-    samples.add_number("streamlog_cluster_nodes", len(view.nodes()))
+        samples.add_counter_or_gauge("streamlog_metadata_commit_offset", metadata.commit_end)
+        samples.add_counter_or_gauge("streamlog_metadata_term", metadata.term)
+        samples.add_counter_or_gauge("streamlog_metadata_leader", metadata.role is Role.LEADER)
+    samples.add_counter_or_gauge("streamlog_cluster_nodes", len(view.nodes()))
     known = {node_id: None, **dict.fromkeys(view.other_nodes())}
-    samples.add_number("streamlog_cluster_live_nodes", sum(node in live for node in known))
+    samples.add_counter_or_gauge(
+        "streamlog_cluster_live_nodes", sum(node in live for node in known)
+    )
     conditions = [node.condition for node in view.nodes()]
     for condition in NodeCondition:
-        samples.add_number(
+        samples.add_counter_or_gauge(
             "streamlog_cluster_node_conditions",
             conditions.count(condition),
             condition.name.lower(),
         )
     state = view.state
-    samples.add_number("streamlog_cluster_moving_partitions", len(state.moving) if state else 0)
-    samples.add_number("streamlog_cluster_topics", len(view.topics()))
+    samples.add_counter_or_gauge(
+        "streamlog_cluster_moving_partitions", len(state.moving) if state else 0
+    )
+    samples.add_counter_or_gauge("streamlog_cluster_topics", len(view.topics()))

@@ -144,7 +144,7 @@ async def survey_replicas(
     return survey
 
 
-def most_lagging(lags: dict[PartitionKey, int]) -> list[tuple[PartitionKey, int]]:
+def most_lagging_partitions(lags: dict[PartitionKey, int]) -> list[tuple[PartitionKey, int]]:
     """Return the LAGGING_PARTITIONS_SHOWN_MAX partitions with the largest lag, largest first."""
     return heapq.nlargest(
         LAGGING_PARTITIONS_SHOWN_MAX, lags.items(), key=lambda item: (item[1], item[0])

@@ -44,7 +44,7 @@ EXIT_REMOVED: Final = 4
 _IDENTITY_FILE: Final = "node.identity"
 
 
-def plan_host(host: NodeConfig, data_directory: Path) -> list[NodeConfig]:
+def plan_host_nodes(host: NodeConfig, data_directory: Path) -> list[NodeConfig]:
     """Return the settings of each node to run on this host, given the nodes that already have data here.
 
     Raises OSError, or StreamlogError if the settings are invalid or leave out a node that has data.
@@ -90,7 +90,8 @@ def derive_node_configs(host: NodeConfig) -> list[NodeConfig]:
         return [host]
     _check_ports(host, len(ids))
     shares: dict[str, Any] = {
-        field_name_of(key): _budget_share(host, key, len(ids)) for key in HOST_BUDGET_SETTINGS
+        field_name_of(key): _per_node_share_of_setting(host, key, len(ids))
+        for key in HOST_BUDGET_SETTINGS
     }
     name = host.host_name or f"host-{host.node_id}"
     first = replace(host, host_name=name, processes="1", process_node_ids=(), **shares)
@@ -105,7 +106,7 @@ def node_data_directory(data_directory: Path, index: int, node_id: int) -> Path:
     return data_directory / f"node-{node_id}" if index else data_directory
 
 
-def has_run(directory: Path) -> bool:
+def has_node_identity(directory: Path) -> bool:
     """Return whether a node has ever started in this directory."""
     return (directory / _IDENTITY_FILE).exists()
 
@@ -115,7 +116,7 @@ def _has_data(directory: Path) -> bool:
 
     A node that the cluster has refused leaves only those two files.
     """
-    return has_run(directory) and any(
+    return has_node_identity(directory) and any(
         p.name not in (_IDENTITY_FILE, "lock") for p in directory.iterdir()
     )
 
@@ -153,7 +154,7 @@ def _node_ids(host: NodeConfig) -> list[int]:
     return default_node_ids(host.node_id, count)
 
 
-def _budget_share(host: NodeConfig, key: str, count: int) -> int:
+def _per_node_share_of_setting(host: NodeConfig, key: str, count: int) -> int:
     least = min(host[key], NODE_SETTINGS[key].default // SHARE_DIVISOR_MAX)
     return int(max(host[key] // count, least))
 

@@ -61,7 +61,7 @@ class NodeFatalError(Exception):
     """The node could not start or continue. The message explains why to the operator."""
 
     @property
-    def was_removed(self) -> bool:
+    def was_node_removed(self) -> bool:
         """Whether the cluster has removed the node, so that no restart can help."""
         return isinstance(self.__cause__, StreamlogError) and "removed" in self.__cause__.metadata
 
@@ -81,13 +81,15 @@ async def serve_node(
     """
     while True:
         try:
-            await _serve_once(config, data_directory, stop, reread, connections_max, on_failure)
+            await _build_and_run_node(
+                config, data_directory, stop, reread, connections_max, on_failure
+            )
         except DirectoryOutdated:
             continue  # The next start knows that the data is outdated, and has its replicas replaced.
         return
 
 
-async def _serve_once(
+async def _build_and_run_node(
     config: NodeConfig,
     data_directory: Path,
     stop: asyncio.Event,
@@ -111,7 +113,7 @@ async def _serve_once(
             node = build_node(config, ports, access, object_store)
             set_replica_counter(lambda: len(node.groups))
             node.problems.get_security = certificates.describe
-            network.trust.is_removed = partial(_is_removed, node)
+            network.trust.is_node_removed = partial(_is_removed, node)
             if reread is not None:
                 on_reload_signal(partial(_reload_settings, node, certificates, reread))
 
@@ -120,7 +122,7 @@ async def _serve_once(
                 on_failure()  # The node may be stopping already, and then nobody waits for its end.
 
             with defects_reported_to(on_defect):
-                async with _serving_operations(node, config, ports.clock, certificates):
+                async with _serving_metrics_and_health(node, config, ports.clock, certificates):
                     watch = ConnectionMonitor(connections_max, node.counters, node.problems)
                     await _run_until_stopped(
                         node,
@@ -129,7 +131,7 @@ async def _serve_once(
                         on_failure,
                         readiness=_notify_when_ready(node),
                         connections=_count_connections_forever(node, watch, disk, network),
-                        certificates=certificates.keep_current(
+                        certificates=certificates.reload_forever(
                             network.trust.close_untrusted_connections
                         ),
                     )
@@ -206,7 +208,7 @@ def _reload_settings(
 
 
 @asynccontextmanager
-async def _serving_operations(
+async def _serving_metrics_and_health(
     node: StreamlogNode, config: NodeConfig, clock: Clock, certificates: NodeCertificates
 ) -> AsyncIterator[None]:
     """Serve /metrics, /healthz and /readyz while the block runs, if `operations.bind` is set.
@@ -219,7 +221,7 @@ async def _serving_operations(
         return
     from streamlog.node.operations import OperationsHandler  # It parses the catalog of metrics.
 
-    operations = OperationsHandler(node, clock, _process_collectors)
+    operations = OperationsHandler(node, clock, _process_metric_collectors)
     try:
         server = OperationsServer(
             address,
@@ -241,7 +243,7 @@ async def _serving_operations(
         await operations.stop()
 
 
-def _process_collectors() -> list[Collector]:
+def _process_metric_collectors() -> list[Collector]:
     from prometheus_client import ProcessCollector
 
     return [ProcessCollector(registry=None)]
@@ -260,7 +262,7 @@ async def _count_connections_forever(
                 connections = await asyncio.to_thread(count_open_connections, ports)
         watch.update(
             connections,
-            disk.descriptor_waits,
+            disk.descriptor_wait_count,
             network.unreachable_port,
             network.pool.busiest_listener_usage(),
         )

@@ -61,7 +61,7 @@ class _DroppingHandler(QueueHandler):
             self.dropped += 1
 
 
-class _DrainingListener(QueueListener):
+class _BoundedQueueListener(QueueListener):
     """A `QueueListener` whose `stop` waits for room in a full queue, instead of failing at once."""
 
     def __init__(self, waiting: queue.Queue[Any], output: logging.Handler) -> None:
@@ -72,7 +72,7 @@ class _DrainingListener(QueueListener):
         self._record_queue.put(None, timeout=STOP_TIMEOUT_SECONDS)
 
 
-class EventFormatter(logging.Formatter):
+class LogEventFormatter(logging.Formatter):
     """Formats an event as one JSON object, or as a line of text followed by any traceback."""
 
     def __init__(self, node_id: int, *, as_json: bool, colored: bool = False) -> None:
@@ -152,11 +152,11 @@ class ProcessLogging:
             self._grpc_log_capture.enter_context(logging_handshake_failures())
         output = logging.StreamHandler(sys.stderr)
         output.setFormatter(
-            EventFormatter(node_id, as_json=format_ == "json", colored=sys.stderr.isatty())
+            LogEventFormatter(node_id, as_json=format_ == "json", colored=sys.stderr.isatty())
         )
         waiting: queue.Queue[Any] = queue.Queue(EVENTS_WAITING_MAX)
         self._handler = _DroppingHandler(waiting)
-        self._listener = _DrainingListener(waiting, output)
+        self._listener = _BoundedQueueListener(waiting, output)
         root = logging.getLogger()
         root.addHandler(self._handler)
         root.setLevel(level.upper())

@@ -28,15 +28,15 @@ from streamlog.files.toml_files import read_toml
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.node import NODE_SETTINGS, NodeConfig
-from streamlog.model.settings.setting import current_key, field_name_of, parse_settings
+from streamlog.model.settings.setting import field_name_of, parse_settings, resolve_renamed_key
 from streamlog.node.process.host_plan import derive_node_configs
 from streamlog.node.process.named_files import PATH_KEYS, check_files, paths_in_use
 from streamlog.node.process.setting_names import (
     ENVIRONMENT_PREFIX,
     FORMER_VARIABLES,
+    format_setting_value,
+    setting_environment_variable,
     setting_flag,
-    setting_text,
-    setting_variable,
 )
 
 NON_SETTING_VARIABLES: Final = frozenset(
@@ -88,7 +88,7 @@ class ResolvedSetting:
     origin: SettingOrigin
 
     @property
-    def is_changed(self) -> bool:
+    def differs_from_default(self) -> bool:
         """Whether the setting was explicitly given a value other than its default."""
         return self.origin != DEFAULT_ORIGIN and self.value != self.default
 
@@ -150,7 +150,7 @@ def check_settings(
     """
     written = read_settings_file(file)
     texts, origins = _gather_setting_texts(flags, environment, file, written)
-    of_files, notes = _file_problems(texts, origins)
+    of_files, notes = _file_problems_and_notes(texts, origins)
     found = [*_setting_problems(texts, origins), *of_files]
     return SettingsCheckResult(found, [*notes, *unknown_variable_notes(environment)], len(written))
 
@@ -173,11 +173,11 @@ def _setting_problems(texts: Mapping[str, str], origins: Mapping[str, SettingOri
                 certificate_problems,  # Only this command needs `ssl`.
             )
 
-            found += certificate_problems(config) + additional_file_problems(nodes)
+            found += certificate_problems(config) + file_problems_of_additional_nodes(nodes)
     return found
 
 
-def additional_file_problems(nodes: Sequence[NodeConfig]) -> list[str]:
+def file_problems_of_additional_nodes(nodes: Sequence[NodeConfig]) -> list[str]:
     """Return the problems with the certificates and other files of every node except the host's first."""
     from streamlog.adapters.tls.certificates import certificate_problems
 
@@ -195,7 +195,7 @@ def additional_file_problems(nodes: Sequence[NodeConfig]) -> list[str]:
     return found
 
 
-def _file_problems(
+def _file_problems_and_notes(
     texts: Mapping[str, str], origins: dict[str, SettingOrigin]
 ) -> tuple[list[str], list[str]]:
     try:
@@ -214,12 +214,14 @@ def _file_problems(
 
 def unknown_variable_notes(environment: Mapping[str, str]) -> list[str]:
     """Return notes about environment variables that look like settings but are not."""
-    known = [setting_variable(key).removeprefix(ENVIRONMENT_PREFIX) for key in NODE_SETTINGS]
+    known = [
+        setting_environment_variable(key).removeprefix(ENVIRONMENT_PREFIX) for key in NODE_SETTINGS
+    ]
     notes = []
     if environment.get("STREAMLOG_BOOTSTRAP", "").lower() in {"true", "1", "yes", "on"}:
         notes.append(
             "STREAMLOG_BOOTSTRAP names the nodes that clients talk to; a new cluster is formed with"
-            f" {setting_variable('new.cluster')}"
+            f" {setting_environment_variable('new.cluster')}"
         )
     if environment.get("STREAMLOG_CONFIG") == "":
         notes.append("STREAMLOG_CONFIG is set but empty, so it names no file of settings")
@@ -250,10 +252,10 @@ def _gather_setting_texts(
     origins: dict[str, SettingOrigin] = {}
     if file is not None:
         for written, text in (read_settings_file(file) if content is None else content).items():
-            key = current_key(written)
+            key = resolve_renamed_key(written)
             texts[key], origins[key] = text, SettingOrigin("file", str(file))
     for key in NODE_SETTINGS:
-        for variable in (FORMER_VARIABLES.get(key, ""), setting_variable(key)):
+        for variable in (FORMER_VARIABLES.get(key, ""), setting_environment_variable(key)):
             # A file of variables that was saved on Windows leaves a carriage return on each value.
             if text := environment.get(variable, "").rstrip("\r\n"):
                 texts[key] = text
@@ -274,7 +276,7 @@ def _message_with_origin(error: StreamlogError, origins: Mapping[str, SettingOri
     if key in origins:
         return f"{error.message} (from {origins[key]})"
     if key in NODE_SETTINGS:
-        return f"{error.message} (option {setting_flag(key)}, variable {setting_variable(key)})"
+        return f"{error.message} (option {setting_flag(key)}, variable {setting_environment_variable(key)})"
     return error.message
 
 
@@ -294,7 +296,7 @@ def _settings_as_text(path: Path, tables: Mapping[str, Any]) -> dict[str, str]:
         if isinstance(value, list) and all(isinstance(item, str) for item in value):
             text = ",".join(value)
         elif isinstance(value, bool | int | str):
-            text = setting_text(value)
+            text = format_setting_value(value)
         else:
             raise CommandFailed(
                 f"{path}: {key} = {value!r} is not text, a whole number, true or false, or a list"

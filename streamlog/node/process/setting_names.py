@@ -12,11 +12,11 @@ def setting_flag(key: str) -> str:
     return "--" + key.replace(".", "-").replace("_", "-")
 
 
-def setting_variable(key: str) -> str:
+def setting_environment_variable(key: str) -> str:
     """Return the environment variable of a setting."""
     return ENVIRONMENT_PREFIX + key.replace(".", "_").replace("-", "_").upper()
 
 
-def setting_text(value: bool | int | str) -> str:
+def format_setting_value(value: bool | int | str) -> str:
     """Format a setting's value as an operator would write it. Booleans become "true" or "false"."""
     return str(value).lower() if isinstance(value, bool) else str(value)

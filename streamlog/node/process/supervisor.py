@@ -72,14 +72,14 @@ class NodeSupervisor:
     ) -> None:
         self._children = children
         self._stop = stop
-        self._handover_ms = handover_ms
-        self._first_is_ready = asyncio.Event()
-        self._any_was_ready = False
+        self._leadership_handover_ms = handover_ms
+        self._first_node_ready = asyncio.Event()
+        self._was_any_node_ready = False
         self._failure_message = ""
 
     def reload(self, handover_ms: int) -> None:
         """Make each node reread its settings and certificates."""
-        self._handover_ms = handover_ms
+        self._leadership_handover_ms = handover_ms
         for process in self._running_processes().values():
             with suppress(ProcessLookupError):
                 process.send_signal(signal.SIGHUP)
@@ -109,13 +109,13 @@ class NodeSupervisor:
     async def _keep_running(self, child: SupervisedNode, notify_address: str) -> None:
         """Start the child, and restart it whenever it exits."""
         if child.is_new:
-            await self._first_is_ready.wait()
+            await self._first_node_ready.wait()
         loop = asyncio.get_running_loop()
         shortest_s, longest_s = RESTART_PAUSE_S
         pause_s = 0.0
         while not self._stop.is_set():
             started_s = loop.time()
-            reason = await self._run_once(child, notify_address)
+            reason = await self._run_child_until_exit(child, notify_address)
             child.is_ready = False
             child.has_failed = True
             if is_removed := child.process is not None and child.process.returncode == EXIT_REMOVED:
@@ -124,7 +124,7 @@ class NodeSupervisor:
                 )
                 self._children = [each for each in self._children if each is not child]
             all_failed = all(each.has_failed or each.is_new for each in self._children)
-            if not self._children or (all_failed and not self._any_was_ready):
+            if not self._children or (all_failed and not self._was_any_node_ready):
                 self._failure_message = "no node of this host can run; the lines above say why"
                 self._stop.set()
                 return
@@ -140,7 +140,7 @@ class NodeSupervisor:
             self._report_readiness()
             await asyncio.sleep(pause_s)
 
-    async def _run_once(self, child: SupervisedNode, notify_address: str) -> str:
+    async def _run_child_until_exit(self, child: SupervisedNode, notify_address: str) -> str:
         """Run the child's process to its end, and describe how it ended."""
         try:
             if child.is_new:
@@ -166,12 +166,12 @@ class NodeSupervisor:
         for child in self._children:
             if child.process and child.process.pid == sender and not self._stop.is_set():
                 child.is_ready = state == b"READY=1"
-                self._any_was_ready |= child.is_ready
+                self._was_any_node_ready |= child.is_ready
                 self._report_readiness()
 
     def _report_readiness(self) -> None:
-        if self._children[0].is_ready or (self._children[0].is_new and self._any_was_ready):
-            self._first_is_ready.set()
+        if self._children[0].is_ready or (self._children[0].is_new and self._was_any_node_ready):
+            self._first_node_ready.set()
         if waiting := [str(child.node_id) for child in self._children if not child.is_ready]:
             notify_supervisor(f"STATUS=Nodes that are not ready: {', '.join(waiting)}")
         else:
@@ -196,7 +196,7 @@ class NodeSupervisor:
             assert process.stdin is not None
             process.stdin.close()
         with suppress(TimeoutError):
-            async with asyncio.timeout(self._handover_ms / 1_000 + STOP_MARGIN_S):
+            async with asyncio.timeout(self._leadership_handover_ms / 1_000 + STOP_MARGIN_S):
                 for process in running.values():
                     await process.wait()
         for process in self._running_processes().values():

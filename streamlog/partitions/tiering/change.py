@@ -23,7 +23,7 @@ from streamlog.model.batch import read_size_and_offsets
 from streamlog.model.object_store import ObjectMissing, StoreFailed
 from streamlog.partitions.leader_calls import leader_unavailable_error
 from streamlog.partitions.partition import LocalPartition
-from streamlog.partitions.tiering.plan import DueSegment
+from streamlog.partitions.tiering.plan import SegmentToUpload
 from streamlog.storage.history.sieve import Rules
 from streamlog.storage.segments.orders import CleaningOrder, Tier, TierStamp, pending_tier_erasures
 from streamlog.storage.segments.segment_index import NO_TIMESTAMP
@@ -63,7 +63,7 @@ class TierChange:
         self._worker = worker
         self._records = records = partition.log.records
         self._identity = records.segments.directory.identity
-        self._previous_order = records.last_order
+        self._previous_order = records.last_cleaning_order
         self._start = partition.start
         self._committed_orders = [
             o for o in records.orders if o.position < partition.group.commit_end
@@ -72,12 +72,12 @@ class TierChange:
         old = self._previous_order.tier
         self.stamp = TierStamp(partition.group.term, old.stamp.serial + 1 if old else 1, attempt)
         self._tier = replace(old, stamp=self.stamp) if old else Tier(self.stamp)
-        self._dropped_names = [formats.catalog_name(old.stamp)] if old else []
+        self._dropped_object_names = [formats.catalog_name(old.stamp)] if old else []
         self.catalog = TierCatalog()
-        self.is_rebuilt = False
+        self.has_rebuilt_catalog = False
         """Whether `open` has rebuilt the catalog. Such a change does nothing else."""
         self.leaves_garbage = False
-        """Whether the change drops objects that `delete_dropped` does not delete."""
+        """Whether the change drops objects that `delete_dropped_objects` does not delete."""
 
     async def open(self) -> None:
         """Load the partition's list of objects, and drop those whose records have all been deleted.
@@ -91,15 +91,15 @@ class TierChange:
             catalog = await self._folder.read_catalog(old.stamp)
         except (ObjectMissing, ObjectDamaged):
             catalog = await self._rebuild_catalog()
-            self.is_rebuilt = True
+            self.has_rebuilt_catalog = True
         expired = catalog.index_of_offset(self._start)
-        self._dropped_names += (
+        self._dropped_object_names += (
             each.name for each in catalog.entries_between(0, min(expired, EXPIRED_OBJECTS_MAX))
         )
-        self.leaves_garbage = self.is_rebuilt or expired > EXPIRED_OBJECTS_MAX
+        self.leaves_garbage = self.has_rebuilt_catalog or expired > EXPIRED_OBJECTS_MAX
         self.catalog = catalog.entries_between(expired, len(catalog))
 
-    async def upload(self, due: Sequence[DueSegment]) -> None:
+    async def upload(self, due: Sequence[SegmentToUpload]) -> None:
         """Upload these segments to the object store, oldest first, up to OBJECTS_PER_CHANGE_MAX objects.
 
         The segments must not contain an open transaction.
@@ -160,7 +160,7 @@ class TierChange:
                 is_changed |= stored[at] is not frames
             if is_changed:
                 entries[number] = await self._upload_object(entry.with_stamp(self.stamp), stored)
-                self._dropped_names.append(entry.name)
+                self._dropped_object_names.append(entry.name)
         self.catalog = catalog.with_replaced_entries(first, first + len(entries), entries)
         if first + len(entries) < last:
             self._tier = replace(tier, erasing_through=through, erasing_from=entries[-1].end)
@@ -177,24 +177,24 @@ class TierChange:
         await self._folder.put(formats.catalog_name(self.stamp), content)
 
         def plan(last: CleaningOrder) -> CleaningOrder:
-            self._check_current()
+            self._check_may_still_commit()
             return replace(last, tier=replace(tier, created_at=tier.created_at or last.position))
 
         await self._partition.orders.issue_order(plan)
 
-    async def delete_dropped(self) -> None:
+    async def delete_dropped_objects(self) -> None:
         """Delete the previous catalog, and the objects that the committed catalog no longer lists."""
-        for name in self._dropped_names:
+        for name in self._dropped_object_names:
             await self._folder.delete(name)
 
-    def _check_current(self) -> None:
+    def _check_may_still_commit(self) -> None:
         """Raise NotLeader if leadership, the tier or the compaction has changed since this change began.
 
         Compaction matters because it could remove the tombstone for a record that this change has
         uploaded.
         """
         group = self._partition.group
-        last = self._records.last_order
+        last = self._records.last_cleaning_order
         before = self._previous_order
         if (
             not self._partition.is_leader
@@ -254,7 +254,7 @@ class TierChange:
         """
         entry, content = await self._worker.run(partial(formats.encode_object, entry, frames))
         frames.clear()
-        self._check_current()
+        self._check_may_still_commit()
         await self._folder.put(entry.name, content)
         return entry
 
@@ -294,6 +294,6 @@ class TierChange:
 def _names_by_end_offset(names: Iterable[str]) -> dict[int | None, list[tuple[TierStamp, str]]]:
     found: dict[int | None, list[tuple[TierStamp, str]]] = {}
     for name in names:
-        if (parsed := formats.parse_name(name)) is not None:
+        if (parsed := formats.parse_object_name(name)) is not None:
             found.setdefault(parsed.end, []).append((parsed.stamp, name))
     return found

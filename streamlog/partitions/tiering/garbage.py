@@ -12,13 +12,13 @@ from typing import Final
 from streamlog.cluster.metadata.state import MetadataState
 from streamlog.storage.segments.orders import TierStamp
 from streamlog.storage.tier.folder import TierFolder, TierStore
-from streamlog.storage.tier.formats import TierCatalog, catalog_name, parse_name
+from streamlog.storage.tier.formats import TierCatalog, catalog_name, parse_object_name
 
 SWEEP_INTERVAL_MS: Final = 3_600_000
 """How often folders are listed routinely, to find lost objects and writes that arrived late."""
 
 
-def find_garbage_names(
+def find_garbage_objects(
     sizes: Mapping[str, int], catalog: TierCatalog, stamp: TierStamp, decided: tuple[int, int]
 ) -> list[str]:
     """Return the names of a partition's objects that no present or future catalog can list.
@@ -29,7 +29,7 @@ def find_garbage_names(
     commit.
     """
     listed = {catalog_name(stamp), *(entry.name for entry in catalog)}
-    others = ((name, parse_name(name)) for name in sizes if name not in listed)
+    others = ((name, parse_object_name(name)) for name in sizes if name not in listed)
     stamps = ((name, parsed.stamp) for name, parsed in others if parsed is not None)
     return [name for name, written in stamps if (written.term, written.serial) <= decided]
 
@@ -50,9 +50,9 @@ class DeletedTopicSweeper:
 
     def __init__(self, store: TierStore) -> None:
         self._store = store
-        self._deleted_count = 0
-        self._due_ms = 0.0
-        self._emptied_ms: dict[tuple[int, int], float] = {}
+        self._deleted_topic_count = 0
+        self._next_sweep_ms = 0.0
+        self._folder_emptied_at_ms: dict[tuple[int, int], float] = {}
         """When each folder was emptied. Its marker stays for a second sweep, which finds late writes."""
 
     async def sweep_if_due(self, state: MetadataState, now_ms: float) -> None:
@@ -61,21 +61,21 @@ class DeletedTopicSweeper:
         Raises StoreFailed.
         """
         deleted_count = state.next_topic_id - len(state.topics)
-        if deleted_count == self._deleted_count and now_ms < self._due_ms:
+        if deleted_count == self._deleted_topic_count and now_ms < self._next_sweep_ms:
             return
         for place in await self._store.list_partitions():
             if place[0] in state.topics or place[0] >= state.next_topic_id:
                 continue
-            emptied_ms = self._emptied_ms.get(place)
+            emptied_ms = self._folder_emptied_at_ms.get(place)
             if emptied_ms is not None and now_ms < emptied_ms + SWEEP_INTERVAL_MS:
                 continue
             folder = TierFolder(self._store, *place)
-            for name in filter(parse_name, await folder.list_object_sizes()):
+            for name in filter(parse_object_name, await folder.list_object_sizes()):
                 await folder.delete(name)
             if emptied_ms is None:
-                self._emptied_ms[place] = now_ms
+                self._folder_emptied_at_ms[place] = now_ms
             else:
                 await folder.delete_marker()
-                del self._emptied_ms[place]
-        self._deleted_count = deleted_count
-        self._due_ms = now_ms + SWEEP_INTERVAL_MS
+                del self._folder_emptied_at_ms[place]
+        self._deleted_topic_count = deleted_count
+        self._next_sweep_ms = now_ms + SWEEP_INTERVAL_MS

@@ -18,7 +18,7 @@ from streamlog.storage.segments.segment_index import NO_TIMESTAMP
 from streamlog.storage.tier.formats import TierCatalog
 
 
-class DueSegment(NamedTuple):
+class SegmentToUpload(NamedTuple):
     """A closed segment, or a file of the history, that is due to move to the object store."""
 
     end: Position
@@ -27,25 +27,25 @@ class DueSegment(NamedTuple):
     closed_at_ms: int
 
 
-def local_policy(config: TopicConfig, *, is_time_certain: bool) -> RetentionPolicy:
+def local_retention_policy(config: TopicConfig, *, is_time_certain: bool) -> RetentionPolicy:
     """Return the retention limits for the records that stay on the local disk."""
     age_ms = config.local_retention_ms if is_time_certain else UNLIMITED
     return RetentionPolicy(age_ms, config.local_retention_bytes)
 
 
-def due_segments(
+def segments_to_upload(
     extents: Sequence[SegmentExtent], config: TopicConfig, now_ms: int, *, is_time_certain: bool
-) -> list[DueSegment]:
+) -> list[SegmentToUpload]:
     """Return the segments that exceed the local retention and should be uploaded, oldest first."""
     end = first_retained_offset(
-        extents, 0, local_policy(config, is_time_certain=is_time_certain), now_ms
+        extents, 0, local_retention_policy(config, is_time_certain=is_time_certain), now_ms
     )
     if window_ms := config.deduplication_window_ms:
         # A new leader reads the ids before it accepts any, and must not need the store for that.
         window = RetentionPolicy(window_ms if is_time_certain else UNLIMITED, UNLIMITED)
         end = min(end, first_retained_offset(extents, 0, window, now_ms))
     return [
-        DueSegment(
+        SegmentToUpload(
             Position(each.end), each.size_bytes, each.max_timestamp_ms, following.created_at_ms
         )
         for each, following in pairwise(extents)
@@ -53,7 +53,7 @@ def due_segments(
     ]
 
 
-def remote_extents(
+def objects_as_segment_extents(
     tier: Tier, oldest: TierCatalog, start: Offset, creation: GroupCreation, now_ms: int
 ) -> list[SegmentExtent]:
     """Describe a partition's objects in the object store as if they were segments, for retention.

@@ -31,12 +31,16 @@ from streamlog.model.settings.topic import TopicConfig
 from streamlog.partitions.partition import LocalPartition
 from streamlog.partitions.tiering import garbage
 from streamlog.partitions.tiering.change import EXPIRED_OBJECTS_MAX, TierChange
-from streamlog.partitions.tiering.plan import DueSegment, due_segments, local_policy
+from streamlog.partitions.tiering.plan import (
+    SegmentToUpload,
+    local_retention_policy,
+    segments_to_upload,
+)
 from streamlog.storage.group.cleaning import is_compaction_due
 from streamlog.storage.segments.orders import (
     CleaningOrder,
     TierStamp,
-    committed_order,
+    newest_committed_order,
     pending_tier_erasures,
 )
 from streamlog.storage.tier.folder import ObjectDamaged, TierFolder, TierStore
@@ -97,23 +101,23 @@ class TieredReplica:
         self._folder = TierFolder(shared.store, partition.topic_id, partition.number)
         self.failure = ""
         self.failing_since_ms = 0.0
-        self.due_bytes, self.due_since_ms = 0, 0.0
+        self.due_bytes, self.upload_due_since_ms = 0, 0.0
         """The size of the segments that wait for their upload, and when the wait began."""
-        self.is_unfinished = False
+        self.has_work_left = False
         """Whether there is work left that needs no new entry in the log."""
         self.oldest_objects = OldestTierObjects(None, TierCatalog())
         """The first entries of the catalog that this replica last saw as the leader."""
-        self.verified_catalog: TierStamp | None = None
+        self.verified_catalog_stamp: TierStamp | None = None
         """The last catalog that this replica has found in the store."""
-        self.requested_purge = self.purged_through = Position(0)
+        self.erasure_awaiting_sweep = self.last_swept_erasure = Position(0)
         """The erasure whose status report waits for a sweep, and the last erasure that was swept."""
         self._term = 0
-        self._swept_term = 0
-        self._swept_ms = 0.0
+        self._last_sweep_term = 0
+        self._last_sweep_ms = 0.0
         self._is_catalog_lost = False
         self._lost_objects_message = ""
         self._failures = list[str]()
-        self._held_since_ms: float | None = None
+        self._waiting_for_follower_since_ms: float | None = None
 
     async def do_next_work(self, topic: Topic) -> bool:
         """Run one round of garbage collection, upload, key erasure and freeing of the local disk.
@@ -122,7 +126,7 @@ class TieredReplica:
         """
         before = self._committed_order.tier
         self._failures = []
-        self.is_unfinished = False
+        self.has_work_left = False
         self._term = self._group.term
         # Each kind fails by itself. A damaged object stops an erasure, for example, but no upload.
         with self._recording_failure():
@@ -149,21 +153,23 @@ class TieredReplica:
             yield
         except (StoreFailed, MalformedPayload, OSError) as error:
             self._failures.append(str(error))
-            self._swept_term = 0
+            self._last_sweep_term = 0
         except (ReplicationError, StreamlogError):
             # The leader or the start has moved, or the log is damaged. Other code reports that.
-            self.is_unfinished = True
-            self._swept_term = 0
+            self.has_work_left = True
+            self._last_sweep_term = 0
 
     @property
     def _committed_order(self) -> CleaningOrder:
-        return committed_order(self._log.orders, self._group.commit_end)
+        return newest_committed_order(self._log.orders, self._group.commit_end)
 
     @property
     def _may_change_tier(self) -> bool:
         """Whether this replica is an established leader whose last change of the objects is committed."""
         is_leader = self.partition.is_leader and self._group.is_established_leader
-        return is_leader and self._committed_order.tier == self._log.records.last_order.tier
+        return (
+            is_leader and self._committed_order.tier == self._log.records.last_cleaning_order.tier
+        )
 
     # Changing the tier.
 
@@ -172,10 +178,10 @@ class TieredReplica:
 
         If tiered storage was just enabled, this only creates the partition's empty catalog.
         """
-        due = await self._find_due_segments(config)
+        due = await self._find_segments_to_upload(config)
         oldest = self.oldest_objects.entries
         if not self.due_bytes:
-            self.due_since_ms = self._now_ms()
+            self.upload_due_since_ms = self._now_ms()
         self.due_bytes = sum(each.size_bytes for each in due)
         is_new = config.remote_storage_enable and self._committed_order.tier is None
         has_expired = len(oldest) > 0 and oldest[0].end <= self.partition.start
@@ -183,12 +189,12 @@ class TieredReplica:
             return
         async with self._resources.change_slots:
             # The tier exists before its first object does, so that every erasure looks at the store.
-            if (change := await self._begin_change()) is not None:
-                if due and not is_new and not change.is_rebuilt:
+            if (change := await self._begin_tier_change()) is not None:
+                if due and not is_new and not change.has_rebuilt_catalog:
                     await change.upload(due)
                 await self._commit_change(change)
 
-    async def _find_due_segments(self, config: TopicConfig) -> list[DueSegment]:
+    async def _find_segments_to_upload(self, config: TopicConfig) -> list[SegmentToUpload]:
         if not config.remote_storage_enable:
             return []
         clock = self._resources.clock
@@ -197,13 +203,15 @@ class TieredReplica:
         now_ms = certain_ms or clock.wall_ms()
         is_certain = certain_ms is not None
         # This also closes a stale segment, which followers must do too.
-        extents = await records.extents(local_policy(config, is_time_certain=is_certain), now_ms)
-        if not self._may_change_tier or is_compaction_due(records, records.last_order):
+        extents = await records.extents_for_retention(
+            local_retention_policy(config, is_time_certain=is_certain), now_ms
+        )
+        if not self._may_change_tier or is_compaction_due(records, records.last_cleaning_order):
             return []
         first = max(self._committed_order.tier_end, self.partition.start)
         stable = records.stable_end(self._group.commit_end)
         offset_at = records.creation.offset_at
-        due = due_segments(extents, config, now_ms, is_time_certain=is_certain)
+        due = segments_to_upload(extents, config, now_ms, is_time_certain=is_certain)
         return [each for each in due if first < offset_at(each.end) and each.end <= stable]
 
     async def _erase_if_due(self) -> None:
@@ -211,7 +219,7 @@ class TieredReplica:
 
         def is_due() -> bool:
             orders = pending_tier_erasures(self._log.orders) if self._may_change_tier else ()
-            self.is_unfinished |= bool(orders)
+            self.has_work_left |= bool(orders)
             is_committed = any(each.position < self._group.commit_end for each in orders)
             return is_committed and self._now_ms() >= shared.erase_at_ms
 
@@ -219,13 +227,13 @@ class TieredReplica:
             return
         async with shared.change_slots:
             began_ms = self._now_ms()
-            if is_due() and (change := await self._begin_change()) is not None:
-                read_bytes = 0 if change.is_rebuilt else await change.erase()
+            if is_due() and (change := await self._begin_tier_change()) is not None:
+                read_bytes = 0 if change.has_rebuilt_catalog else await change.erase()
                 due_ms = 1_000 * read_bytes / shared.settings.current.cleaner_bytes_per_second
                 shared.erase_at_ms = max(shared.erase_at_ms, began_ms) + due_ms
                 await self._commit_change(change)
 
-    async def _begin_change(self) -> TierChange | None:
+    async def _begin_tier_change(self) -> TierChange | None:
         """Return an opened `TierChange`, or None if this replica has lost its leadership meanwhile."""
         shared = self._resources
         if not self._may_change_tier or self._group.term != self._term:
@@ -237,16 +245,16 @@ class TieredReplica:
 
     async def _commit_change(self, change: TierChange) -> None:
         await change.commit()
-        self.verified_catalog = change.stamp
+        self.verified_catalog_stamp = change.stamp
         self._is_catalog_lost = False
         self.oldest_objects = OldestTierObjects(
             change.stamp, change.catalog.entries_between(0, EXPIRED_OBJECTS_MAX)
         )
-        if change.is_rebuilt:
+        if change.has_rebuilt_catalog:
             _LOG.warning("tier_catalog_rebuilt", extra={"folder": self._folder.location})
         if change.leaves_garbage:
-            self._swept_term = 0
-        await change.delete_dropped()
+            self._last_sweep_term = 0
+        await change.delete_dropped_objects()
 
     # Deleting.
 
@@ -266,8 +274,8 @@ class TieredReplica:
             if has_doubts
             else garbage.SWEEP_INTERVAL_MS
         )
-        is_due = term != self._swept_term or self._now_ms() >= self._swept_ms + pause_ms
-        is_wanted = self.purged_through < self.requested_purge <= tier.erased_through
+        is_due = term != self._last_sweep_term or self._now_ms() >= self._last_sweep_ms + pause_ms
+        is_wanted = self.last_swept_erasure < self.erasure_awaiting_sweep <= tier.erased_through
         if not (is_wanted or (leads and is_due)):
             return
         # Only the leader knows that none of its own changes is under way.
@@ -289,11 +297,11 @@ class TieredReplica:
                 partial(garbage.describe_lost_objects, sizes, catalog, self._folder.location)
             )
             for name in await run(
-                partial(garbage.find_garbage_names, sizes, catalog, tier.stamp, decided)
+                partial(garbage.find_garbage_objects, sizes, catalog, tier.stamp, decided)
             ):
                 await self._folder.delete(name)
-        self.purged_through = tier.erased_through
-        self._swept_term, self._swept_ms = term, self._now_ms()
+        self.last_swept_erasure = tier.erased_through
+        self._last_sweep_term, self._last_sweep_ms = term, self._now_ms()
 
     async def _release_local_copies(self) -> None:
         """Drop the local copies of the records whose upload to the object store is committed."""
@@ -301,20 +309,20 @@ class TieredReplica:
         records = self._log.records
         if (tier := order.tier) is None:
             return
-        if self.verified_catalog != tier.stamp:
+        if self.verified_catalog_stamp != tier.stamp:
             try:
                 async with self._resources.check_slots:
                     await self._folder.get(catalog_name(tier.stamp), len, 0, 1)
             except ObjectMissing:
-                if records.last_order.tier == tier:
+                if records.last_cleaning_order.tier == tier:
                     raise
                 return  # The leader has replaced it.
-            self.verified_catalog = tier.stamp
-        if records is self._log.records and records.released_below < tier.end:
-            await self._log.release_tiered(order, self._unneeded_below(tier.end))
-            self.is_unfinished |= records.released_below < tier.end
+            self.verified_catalog_stamp = tier.stamp
+        if records is self._log.records and records.local_files_dropped_below < tier.end:
+            await self._log.release_tiered_files(order, self._first_offset_followers_need(tier.end))
+            self.has_work_left |= records.local_files_dropped_below < tier.end
 
-    def _unneeded_below(self, end: Offset) -> Offset:
+    def _first_offset_followers_need(self, end: Offset) -> Offset:
         """Return the offset, at most `end`, below which no follower needs this leader's local entries.
 
         A lagging follower holds the offset back for at most FOLLOWER_WAIT_MS. The result is 0 while a
@@ -322,14 +330,16 @@ class TieredReplica:
         """
         log = self._log
         offset_at = self.partition.creation.offset_at
-        if log.records.history.outgoing_copies:
-            self._held_since_ms = None
+        if log.records.history.outgoing_install_count:
+            self._waiting_for_follower_since_ms = None
             return Offset(0)
         reached = self._group.replica_progress().values()
         needed = min((offset_at(each) for each in reached if each >= log.start.end), default=end)
         if needed < end:
-            self._held_since_ms = self._held_since_ms or self._now_ms()
-            if self._now_ms() - self._held_since_ms < FOLLOWER_WAIT_MS:
+            self._waiting_for_follower_since_ms = (
+                self._waiting_for_follower_since_ms or self._now_ms()
+            )
+            if self._now_ms() - self._waiting_for_follower_since_ms < FOLLOWER_WAIT_MS:
                 return needed
-        self._held_since_ms = None
+        self._waiting_for_follower_since_ms = None
         return end

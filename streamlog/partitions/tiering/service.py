@@ -22,7 +22,7 @@ from streamlog.model.object_store import StoreFailed
 from streamlog.partitions.orders import start_offset
 from streamlog.partitions.partitions import LocalPartitions
 from streamlog.partitions.tiering.garbage import DeletedTopicSweeper
-from streamlog.partitions.tiering.plan import remote_extents
+from streamlog.partitions.tiering.plan import objects_as_segment_extents
 from streamlog.partitions.tiering.replica import TieredReplica, TieringResources
 from streamlog.storage.group.group_log import GroupLog
 from streamlog.storage.segments.orders import Tier, pending_tier_erasures
@@ -83,8 +83,8 @@ class TieringScheduler:
         self._tasks = tasks
         self._now_ms = shared.clock.monotonic_ms
         self._started_ms = self._now_ms()
-        self._scheduled: dict[GroupId, _ScheduledReplica] = {}
-        self._deleted_topics = DeletedTopicSweeper(shared.store)
+        self._scheduled_replicas: dict[GroupId, _ScheduledReplica] = {}
+        self._deleted_topic_sweeper = DeletedTopicSweeper(shared.store)
         self._last_metadata_seen = (0, 0)
         self._next_full_round_ms = 0.0
         self._full_rounds = 0
@@ -102,10 +102,10 @@ class TieringScheduler:
                 "deleted tiers",
             )
 
-    def extents(self, group: ReplicatedGroup, now_ms: int) -> list[SegmentExtent]:
+    def extents_for_retention(self, group: ReplicatedGroup, now_ms: int) -> list[SegmentExtent]:
         """Describe a partition's objects in the object store for retention, from cached data only.
 
-        They precede the local files, which `StoredRecords.extents` describes.
+        They precede the local files, which `StoredRecords.extents_for_retention` describes.
         """
         if (tier := _tier_of(group)) is None:
             return []
@@ -113,7 +113,7 @@ class TieringScheduler:
         oldest = TierCatalog()
         if replica and replica.oldest_objects.stamp == tier.stamp:
             oldest = replica.oldest_objects.entries
-        return remote_extents(tier, oldest, start_offset(group), group.creation, now_ms)
+        return objects_as_segment_extents(tier, oldest, start_offset(group), group.creation, now_ms)
 
     def has_erased(self, log: GroupLog, position: Position) -> bool:
         """Return whether the records that the order at `position` erases are gone from the object store.
@@ -122,24 +122,24 @@ class TieringScheduler:
         only after any upload that it began as a leader has ended, even if it was deposed during the
         upload.
         """
-        tier = log.records.last_order.tier
+        tier = log.records.last_cleaning_order.tier
         replica = self._replica(log.creation.group_id)
         if tier is None or position < tier.created_at:
             return True
-        return replica is not None and replica.purged_through >= position
+        return replica is not None and replica.last_swept_erasure >= position
 
     def request_erasure_sweep(self, log: GroupLog, position: Position) -> asyncio.Task[None] | None:
         """Start deleting the old objects that may still hold erased records, and return the task.
 
         Return None unless that deletion is the only step left before `has_erased` is true.
         """
-        if (scheduled := self._scheduled.get(log.creation.group_id)) is None:
+        if (scheduled := self._scheduled_replicas.get(log.creation.group_id)) is None:
             return None
         replica = scheduled.replica
         tier = _tier_of(scheduled.replica.partition.group)
-        if tier is None or not replica.purged_through < position <= tier.erased_through:
+        if tier is None or not replica.last_swept_erasure < position <= tier.erased_through:
             return None
-        replica.requested_purge = position
+        replica.erasure_awaiting_sweep = position
         self._start_replica_task(scheduled)
         return scheduled.task
 
@@ -148,7 +148,7 @@ class TieringScheduler:
         log = cast("GroupLog", group.log)
         tier = _tier_of(group)
         erasures = len(pending_tier_erasures(log.orders))
-        is_tiered = self._is_enabled(group) or (tier and tier.object_count) or erasures
+        is_tiered = self._is_tiering_enabled(group) or (tier and tier.object_count) or erasures
         if not is_tiered or log.needs_install:
             return None
         replica = self._replica(group.creation.group_id)
@@ -172,7 +172,7 @@ class TieringScheduler:
             remote_bytes=tier.size_bytes if tier else 0,
             object_count=tier.object_count if tier else 0,
             due_bytes=due_bytes,
-            due_ms=round(now_ms - replica.due_since_ms) if replica and due_bytes else 0,
+            due_ms=round(now_ms - replica.upload_due_since_ms) if replica and due_bytes else 0,
             pending_erasures=erasures,
             failure=failure,
             failing_ms=round(now_ms - since_ms),
@@ -183,10 +183,10 @@ class TieringScheduler:
         return self._resources.settings.current.retention_check_ms
 
     def _replica(self, group_id: GroupId) -> TieredReplica | None:
-        scheduled = self._scheduled.get(group_id)
+        scheduled = self._scheduled_replicas.get(group_id)
         return scheduled.replica if scheduled else None
 
-    def _is_enabled(self, group: ReplicatedGroup) -> bool:
+    def _is_tiering_enabled(self, group: ReplicatedGroup) -> bool:
         topic = self._view.topic_by_id(group.creation.topic_id)
         return topic is not None and topic.config.remote_storage_enable
 
@@ -200,32 +200,34 @@ class TieringScheduler:
                 known,
                 self._now_ms() + self._check_interval_ms(),
             )
-            await self._find_replicas()
-        everything = list(self._scheduled.values())
+            await self._refresh_tiered_replicas()
+        everything = list(self._scheduled_replicas.values())
         if is_full and everything:
             # One replica looks for its catalog again, so that an idle node notices an outage too.
             self._full_rounds += 1
-            everything[self._full_rounds % len(everything)].replica.verified_catalog = None
+            everything[self._full_rounds % len(everything)].replica.verified_catalog_stamp = None
         for count, scheduled in enumerate(everything, start=1):
             replica = scheduled.replica
             has_grown = scheduled.commit_end != replica.partition.group.commit_end
-            if is_full or has_grown or replica.is_unfinished or replica.failure:
+            if is_full or has_grown or replica.has_work_left or replica.failure:
                 self._start_replica_task(scheduled)
             if count % GROUPS_AT_ONCE == 0:
                 await asyncio.sleep(0)
 
-    async def _find_replicas(self) -> None:
-        for group_id, scheduled in list(self._scheduled.items()):
+    async def _refresh_tiered_replicas(self) -> None:
+        for group_id, scheduled in list(self._scheduled_replicas.items()):
             if self._host.groups.get(group_id) is not scheduled.replica.partition.group:
-                del self._scheduled[group_id]
+                del self._scheduled_replicas[group_id]
                 if scheduled.task is not None:
                     scheduled.task.cancel()
         for count, (group_id, group) in enumerate(list(self._host.groups.items()), start=1):
-            is_new = group_id not in self._scheduled and not group.creation.freed_by_snapshots
-            if is_new and (self._is_enabled(group) or _tier_of(group)):
+            is_new = (
+                group_id not in self._scheduled_replicas and not group.creation.freed_by_snapshots
+            )
+            if is_new and (self._is_tiering_enabled(group) or _tier_of(group)):
                 with suppress(StreamlogError):  # The replica was removed just now.
                     found = self._partitions.find(group.creation.topic_id, group.creation.partition)
-                    self._scheduled[group_id] = _ScheduledReplica(
+                    self._scheduled_replicas[group_id] = _ScheduledReplica(
                         TieredReplica(found, self._resources)
                     )
             if count % GROUPS_AT_ONCE == 0:
@@ -256,7 +258,7 @@ class TieringScheduler:
         state = self._view.state
         if state is not None and metadata is not None and metadata.is_established_leader:
             try:
-                await self._deleted_topics.sweep_if_due(state, self._now_ms())
+                await self._deleted_topic_sweeper.sweep_if_due(state, self._now_ms())
             except StoreFailed as error:
                 _LOG.warning("tier_cleanup_failed", extra={"reason": str(error)})
 

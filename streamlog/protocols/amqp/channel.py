@@ -41,17 +41,17 @@ class AmqpChannel:
     """One open AMQP 0-9-1 channel. The methods that handle frames raise AmqpError and StreamlogError."""
 
     def __init__(self, number: int, client: AmqpConnectionContext) -> None:
-        self._number = number
+        self._channel_number = number
         self._client = client
-        self._core_channel = core = client.session.open_channel(
+        self._messaging_channel = core = client.session.open_channel(
             weakref.proxy(self)
         )  # This avoids a cycle.
         self._publisher = AmqpChannelPublisher(number, client, core)
         self._deliverer = ChannelDeliverer(number, client, core)
         self._declarer = ChannelDeclarer(client.session)
         self._consumers: dict[str, ChannelConsumer] = {}
-        self._cancelled_tags: list[str] = []
-        self._prefetch = 0
+        self._cancelled_consumer_tags: list[str] = []
+        self._prefetch_count = 0
         self._is_deleting_queue = False
         self.is_closing = False
 
@@ -89,7 +89,7 @@ class AmqpChannel:
     async def handle_method(self, method: str, fields: dict[str, Any]) -> None:
         """Run an AMQP method that may wait for the cluster, such as `queue.declare`, and reply to it."""
         self._deliverer.flush_outcomes()
-        await self._core_channel.publisher.wait_until_stored()
+        await self._messaging_channel.publisher.wait_until_stored()
         nowait = fields.pop("nowait", method == "basic.recover-async")
 
         def answer(*arguments: object) -> None:
@@ -100,10 +100,10 @@ class AmqpChannel:
             case "basic.consume":
                 consumer = await self._create_consumer(fields)
                 answer(consumer.tag)
-                consumer.start(self._prefetch)
+                consumer.start(self._prefetch_count)
             case "basic.cancel":
                 if (known := self._consumers.pop(fields["consumer_tag"], None)) is not None:
-                    await self._core_channel.cancel(known)
+                    await self._messaging_channel.cancel(known)
                 answer(fields["consumer_tag"])
             case "basic.get":
                 await self._handle_basic_get(fields["queue"], auto_ack=fields["no_ack"])
@@ -129,14 +129,14 @@ class AmqpChannel:
                 self._is_deleting_queue = method == "queue.delete"
                 answer(*await self._declarer.handle_method(method, fields))
                 self._is_deleting_queue = False
-                self._send_cancels()
+                self._send_consumer_cancellations()
 
     async def _create_consumer(self, arguments: dict[str, Any]) -> ChannelConsumer:
         random = self._client.shared.random
         tag = arguments["consumer_tag"] or f"amq.ctag-{random.getrandbits(88):022x}"
         if tag in self._consumers:
             raise AmqpError(AmqpReplyCode.NOT_ALLOWED, f"attempt to reuse consumer tag {tag!r}")
-        self._consumers[tag] = await self._core_channel.consume(
+        self._consumers[tag] = await self._messaging_channel.consume(
             self._declarer.resolve_queue_name(arguments["queue"]),
             tag,
             auto_ack=arguments["no_ack"],
@@ -146,7 +146,7 @@ class AmqpChannel:
         return self._consumers[tag]
 
     async def _handle_basic_get(self, name: str, *, auto_ack: bool) -> None:
-        if delivery := await self._core_channel.get(
+        if delivery := await self._messaging_channel.get(
             self._declarer.resolve_queue_name(name), auto_ack=auto_ack
         ):
             self._deliverer.send_get_ok(delivery)
@@ -157,9 +157,9 @@ class AmqpChannel:
         if prefetch_size:
             raise AmqpError(AmqpReplyCode.NOT_IMPLEMENTED, f"prefetch_size!=0 ({prefetch_size})")
         if global_:
-            self._core_channel.set_prefetch(prefetch=prefetch_count)
+            self._messaging_channel.set_prefetch(prefetch=prefetch_count)
             return
-        self._prefetch = prefetch_count
+        self._prefetch_count = prefetch_count
         # With a broker that is not named RabbitMQ, Celery expects this to reach running consumers.
         for consumer in list(self._consumers.values()):
             consumer.start(prefetch_count)
@@ -168,14 +168,14 @@ class AmqpChannel:
         """Handle `tx.select` or `confirm.select`. A channel cannot switch between the two modes."""
         publisher = self._publisher
         deliverer = self._deliverer
-        if publisher.has_confirms if is_transactional else deliverer.is_transactional:
+        if publisher.is_in_confirm_mode if is_transactional else deliverer.is_transactional:
             change = "confirm to tx" if is_transactional else "tx to confirm"
             raise AmqpError(AmqpReplyCode.PRECONDITION_FAILED, f"cannot switch from {change} mode")
         if not is_transactional:
             publisher.enable_confirms()
         elif not deliverer.is_transactional:
             publisher.transaction = BufferedTransaction(
-                self._core_channel, self._client.held_memory, may_split=True
+                self._messaging_channel, self._client.held_memory, may_split=True
             )
             deliverer.is_transactional = True
 
@@ -192,24 +192,24 @@ class AmqpChannel:
         finally:
             self._publisher.discard_unpublished()
 
-    def _send_cancels(self) -> None:
+    def _send_consumer_cancellations(self) -> None:
         """Send `basic.cancel` to the client for each consumer that the node has cancelled.
 
         During a `queue.delete`, nothing is sent until after `delete-ok`. Otherwise the client library
         py-amqp would raise an error from its deletion.
         """
         nowait = True
-        while self._cancelled_tags and not self._is_deleting_queue:
-            self._send_method("basic.cancel", self._cancelled_tags.pop(), nowait)
+        while self._cancelled_consumer_tags and not self._is_deleting_queue:
+            self._send_method("basic.cancel", self._cancelled_consumer_tags.pop(), nowait)
 
     def _send_method(self, method: str, *arguments: object) -> None:
         if not self.is_closing:
-            self._client.send_method(self._number, method, *arguments)
+            self._client.send_method(self._channel_number, method, *arguments)
 
     def close_with_error(self, error: AmqpError, method_id: int) -> None:
         """Send `channel.close` with the error, and ignore later frames until the client replies."""
         self.release()
-        self._send_method("channel.close", *error.close_arguments(method_id))
+        self._send_method("channel.close", *error.to_close_arguments(method_id))
         self._client.shared.count_refusal("AMQP/Channel", error.code.name)
         self.is_closing = True
 
@@ -220,13 +220,15 @@ class AmqpChannel:
         """
         self._deliverer.flush_outcomes()
         self._publisher.discard_unpublished()
-        self._core_channel.close()
+        self._messaging_channel.close()
 
     async def flush_and_release(self) -> None:
         """Close the channel, and wait until its published messages and acknowledgements are stored."""
-        await self._core_channel.publisher.wait_until_stored()  # The client gets the last confirms.
+        await (
+            self._messaging_channel.publisher.wait_until_stored()
+        )  # The client gets the last confirms.
         self.release()
-        await self._core_channel.flush()
+        await self._messaging_channel.flush()
 
     # These methods implement `streamlog.messaging.session.Listener`.
 
@@ -249,8 +251,8 @@ class AmqpChannel:
             self._consumers.pop(consumer.tag, None)
             and self._client.negotiated.supports_cancel_notify
         ):
-            self._cancelled_tags.append(consumer.tag)
-            self._send_cancels()
+            self._cancelled_consumer_tags.append(consumer.tag)
+            self._send_consumer_cancellations()
 
     def on_failed(self, error: StreamlogError) -> None:
         self.close_with_error(AmqpError.from_error(error), 0)

@@ -49,14 +49,14 @@ class AmqpConnection(BaseMessagingConnection[AmqpError]):
         self, resources: MessagingResources, shared: AmqpNodeState, stream: ByteStream
     ) -> None:
         super().__init__(SERVICE, stream, resources)
-        self._shared = shared
+        self._node_state = shared
         self._dispatcher: AmqpFrameDispatcher | None = None
 
     async def _serve(self) -> None:
         stream = self._stream
         login = self._login
         if await stream.fill(8) and stream.buffer.startswith((AMQP_HEADER, SASL_HEADER)):
-            self.create_successor = partial(Amqp1Connection, self._resources)
+            self.create_next_protocol_connection = partial(Amqp1Connection, self._resources)
             return
         terms = await run_handshake(stream, login)
         details = {
@@ -67,7 +67,7 @@ class AmqpConnection(BaseMessagingConnection[AmqpError]):
         session = await self._open_session(terms.virtual_host, details)
         holding = ConnectionMemory(self._resources.held_bytes_by_user, login.session.user)
         client = AmqpConnectionContext(
-            self._shared, session, terms, self._output, holding, login.user
+            self._node_state, session, terms, self._output, holding, login.user
         )
         client.send_method(0, "connection.open-ok")
         self._dispatcher = AmqpFrameDispatcher(stream, client, login)
@@ -77,7 +77,7 @@ class AmqpConnection(BaseMessagingConnection[AmqpError]):
                 wanted = await self._dispatcher.handle_frames(bytes(stream.buffer))
             except HangUp:
                 # Some clients report an error if the socket ends right after `close-ok`.
-                self._should_linger = True
+                self._should_drain_before_close = True
                 raise
 
     def _to_protocol_error(self, error: StreamlogError) -> AmqpError:
@@ -89,10 +89,10 @@ class AmqpConnection(BaseMessagingConnection[AmqpError]):
     def _send_close_error(self, refusal: AmqpError) -> None:
         method_id = self._dispatcher.failed_method_id if self._dispatcher else 0
         self._output.add(
-            encode_method_frame(0, "connection.close", *refusal.close_arguments(method_id))
+            encode_method_frame(0, "connection.close", *refusal.to_close_arguments(method_id))
         )
 
-    def _release_adapter_state(self) -> None:
+    def _release_protocol_state(self) -> None:
         dispatcher = self._dispatcher
         self._dispatcher = None
         if dispatcher is not None:

@@ -30,10 +30,10 @@ class ChannelDeliverer:
     ) -> None:
         self._channel_number = number
         self._client = client
-        self._core_channel = core
+        self._messaging_channel = core
         self._loop = asyncio.get_running_loop()
         self.is_transactional = False
-        self._outcomes: dict[int, SettleOutcome] = {}
+        self._outcome_by_delivery_tag: dict[int, SettleOutcome] = {}
         """Outcomes by delivery tag, kept until the end of this event loop turn or of the transaction."""
         self._settled_through_tag = 0
         """The client has settled every delivery up to and including this delivery tag."""
@@ -91,8 +91,8 @@ class ChannelDeliverer:
 
         With `multiple` it covers the earlier deliveries too, and the tag 0 means all deliveries.
         """
-        outcomes = self._outcomes
-        unsettled = self._core_channel.unsettled
+        outcomes = self._outcome_by_delivery_tag
+        unsettled = self._messaging_channel.unsettled
         if multiple and not tag:
             tag = next(reversed(unsettled), 0)
         elif tag not in unsettled or tag in outcomes:
@@ -104,7 +104,7 @@ class ChannelDeliverer:
             return
         numbers: Iterable[int] = range(self._settled_through_tag + 1, tag + 1)
         if tag - self._settled_through_tag > len(unsettled):
-            numbers = self._core_channel.unsettled_up_to(tag)
+            numbers = self._messaging_channel.unsettled_up_to(tag)
         for number in numbers:
             outcomes.setdefault(number, outcome)
         self._settled_through_tag = max(tag, self._settled_through_tag)
@@ -116,11 +116,11 @@ class ChannelDeliverer:
         """
         if self.is_transactional:
             return
-        outcomes = self._outcomes
-        self._outcomes = {}
+        outcomes = self._outcome_by_delivery_tag
+        self._outcome_by_delivery_tag = {}
         for outcome, numbers in groupby(outcomes, outcomes.__getitem__):
-            self._core_channel.settle(
-                filter(self._core_channel.unsettled.__contains__, numbers), outcome
+            self._messaging_channel.settle(
+                filter(self._messaging_channel.unsettled.__contains__, numbers), outcome
             )
 
     def end_transaction(self, *, commits: bool) -> dict[int, SettleOutcome]:
@@ -128,16 +128,20 @@ class ChannelDeliverer:
 
         After a rollback, those deliveries count as unacknowledged again.
         """
-        outcomes = self._outcomes
-        self._outcomes = {}
+        outcomes = self._outcome_by_delivery_tag
+        self._outcome_by_delivery_tag = {}
         if not commits:
             self._settled_through_tag = 0
         return outcomes
 
     def requeue_unsettled(self) -> None:
         """Return all unsettled deliveries to their queues."""
-        numbers = [each for each in self._core_channel.unsettled if each not in self._outcomes]
-        self._core_channel.settle(numbers, "returned")
+        numbers = [
+            each
+            for each in self._messaging_channel.unsettled
+            if each not in self._outcome_by_delivery_tag
+        ]
+        self._messaging_channel.settle(numbers, "returned")
 
 
 def _encode_routing_and_properties(record: Record) -> tuple[bytes, bytes]:

@@ -59,7 +59,7 @@ def decode_envelope(exchange: str, routing_key: str, data: bytes) -> Envelope:
             AmqpReplyCode.FRAME_ERROR, f"the flags {flags:#06x} name an unknown property"
         )
     properties = {name: reader.read_field(kind) for flag, name, kind in _PROPERTIES if flags & flag}
-    reader.check_end()
+    reader.check_no_bytes_left()
     headers = properties.pop("headers", None)
     return Envelope(exchange, routing_key, properties, headers)
 

@@ -14,13 +14,13 @@ class ChannelDeclarer:
 
     def __init__(self, session: MessagingSession) -> None:
         self._session = session
-        self._last_queue = ""
+        self._last_declared_queue = ""
 
     def resolve_queue_name(self, name: str) -> str:
         """Return the queue that a name stands for. An empty name means the last declared queue."""
-        if not (name or self._last_queue):
+        if not (name or self._last_declared_queue):
             raise AmqpError(AmqpReplyCode.NOT_FOUND, "no previously declared queue")
-        return name or self._last_queue
+        return name or self._last_declared_queue
 
     async def handle_method(self, method: str, fields: dict[str, Any]) -> tuple[object, ...]:
         """Run an `exchange.*` or `queue.*` method, and return the arguments of its `-ok` response."""
@@ -32,7 +32,7 @@ class ChannelDeclarer:
         change = session.unbind if method.endswith("unbind") else session.bind
         match method:
             case "exchange.declare" if is_passive:
-                await session.check_exchange(fields["exchange"])
+                await session.check_exchange_exists(fields["exchange"])
             case "exchange.declare":
                 name = fields.pop("exchange")
                 type_ = fields.pop("exchange_type")
@@ -49,7 +49,7 @@ class ChannelDeclarer:
                     if is_passive
                     else session.declare_queue(name, **fields)
                 )
-                self._last_queue = counts.name
+                self._last_declared_queue = counts.name
                 return counts
             case "queue.bind" | "queue.unbind":
                 name, source, key, arguments = fields.values()

@@ -48,7 +48,7 @@ class AmqpFrameDispatcher:
         self.client = client
         self._login = login
         self._channels: dict[int, AmqpChannel] = {}
-        self._blocked_sweeps: int | None = None
+        self._checks_while_blocked: int | None = None
         """How many periodic connection checks a blocked publish has waited through, or None."""
         self._has_sent_blocked = False
         self.failed_method_id = 0
@@ -63,9 +63,9 @@ class AmqpFrameDispatcher:
 
         The periodic sweep over all connections calls this.
         """
-        if self._blocked_sweeps is not None:
-            self._blocked_sweeps += 1
-            if self._blocked_sweeps == 3 and self.client.negotiated.supports_blocked_notify:
+        if self._checks_while_blocked is not None:
+            self._checks_while_blocked += 1
+            if self._checks_while_blocked == 3 and self.client.negotiated.supports_blocked_notify:
                 self._has_sent_blocked = True
                 why = self.client.session.flow.why_blocked()
                 self.client.send_method(0, "connection.blocked", why)
@@ -95,7 +95,7 @@ class AmqpFrameDispatcher:
             try:
                 if not may_publish and kind in (HEADER, BODY):
                     if not self.client.session.flow.may_publish:
-                        await self._wait_until_unblocked()
+                        await self._wait_until_may_publish()
                     may_publish = True
                 if channel is None or not channel.try_handle_frame(kind, payload):
                     await self._handle_frame(kind, number, payload)
@@ -121,12 +121,12 @@ class AmqpFrameDispatcher:
             raise error
         channel.close_with_error(error, method_id)
 
-    async def _wait_until_unblocked(self) -> None:
-        self._blocked_sweeps = 0
+    async def _wait_until_may_publish(self) -> None:
+        self._checks_while_blocked = 0
         await self.client.session.flow.wait_until_may_publish()
         if self._has_sent_blocked:
             self.client.send_method(0, "connection.unblocked")
-        self._blocked_sweeps = None
+        self._checks_while_blocked = None
         self._has_sent_blocked = False
 
     async def _handle_frame(self, kind: int, number: int, payload: bytes) -> None:
@@ -187,7 +187,7 @@ class AmqpFrameDispatcher:
             )
         if not shares.may_take(user):
             why = f"the node has reached its limit of {shares.limit:,} channels"
-            raise AmqpError(AmqpReplyCode.NOT_ALLOWED, why + shares.explain_refusal(user))
+            raise AmqpError(AmqpReplyCode.NOT_ALLOWED, why + shares.describe_user_share(user))
         self._channels[number] = AmqpChannel(number, self.client)
         shares.take(user)
         self.client.send_method(number, "channel.open-ok")

@@ -90,7 +90,7 @@ class AmqpError(MessagingProtocolError):
         """Whether this error closes only the channel on which it occurred, and not the connection."""
         return AmqpReplyCode.ACCESS_REFUSED <= self.code <= AmqpReplyCode.PRECONDITION_FAILED
 
-    def close_arguments(self, method_id: int) -> tuple[int, str, int, int]:
+    def to_close_arguments(self, method_id: int) -> tuple[int, str, int, int]:
         """Return the arguments of the `channel.close` or `connection.close` that reports this error.
 
         `method_id` identifies the AMQP method that failed, or is 0 if there is none.

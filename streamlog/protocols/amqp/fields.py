@@ -47,12 +47,12 @@ _LETTER_BY_NUMBER_TYPE: Final = {
 class AmqpFieldReader:
     """Decodes AMQP 0-9-1 fields from bytes, one after another. Malformed data raises AmqpError."""
 
-    __slots__ = ("_data", "_depth", "_position")
+    __slots__ = ("_data", "_nesting_depth", "_position")
 
     def __init__(self, data: bytes, depth: int = 0) -> None:
         self._data = data
         self._position = 0
-        self._depth = depth
+        self._nesting_depth = depth
 
     def read_field(self, kind: str) -> Any:
         """Decode the next field, whose `kind` is a letter such as "H" (16-bit integer) or "F" (table).
@@ -104,7 +104,7 @@ class AmqpFieldReader:
             values.append(self._read_value())
         return values
 
-    def check_end(self) -> None:
+    def check_no_bytes_left(self) -> None:
         """Raise AmqpError if any bytes remain after the last field."""
         if left := len(self._data) - self._position:
             raise AmqpError(
@@ -132,11 +132,11 @@ class AmqpFieldReader:
         )
 
     def _nested_reader(self) -> AmqpFieldReader:
-        if self._depth >= NESTING_MAX:
+        if self._nesting_depth >= NESTING_MAX:
             raise AmqpError(
                 AmqpReplyCode.FRAME_ERROR, f"a table has more than {NESTING_MAX} levels"
             )
-        return AmqpFieldReader(self._read_size_prefixed(), self._depth + 1)
+        return AmqpFieldReader(self._read_size_prefixed(), self._nesting_depth + 1)
 
     def _read_size_prefixed(self) -> bytes:
         return self._read_bytes(int.from_bytes(self._read_bytes(4)))

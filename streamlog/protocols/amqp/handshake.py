@@ -76,7 +76,7 @@ async def run_handshake(stream: ByteStream, login: MessagingLogin) -> Negotiated
 
     This returns after the client's `connection.open`. The caller must send `connection.open-ok`.
     """
-    await _fill_or_hang_up(stream, len(PROTOCOL_HEADER))
+    await _wait_for_bytes_or_hang_up(stream, len(PROTOCOL_HEADER))
     if not stream.buffer.startswith(PROTOCOL_HEADER):
         stream.write(PROTOCOL_HEADER)
         other = _OTHER_PROTOCOLS.get(bytes(stream.buffer[:2]), "another protocol")
@@ -127,12 +127,12 @@ async def _read_expected_method(stream: ByteStream, expected: str) -> dict[str, 
     buffer = stream.buffer
     kind = HEARTBEAT
     while kind == HEARTBEAT:
-        await _fill_or_hang_up(stream, FRAME_START.size)
+        await _wait_for_bytes_or_hang_up(stream, FRAME_START.size)
         kind, channel, size = FRAME_START.unpack_from(buffer)
         if stream.received_bytes - len(buffer) + size > HANDSHAKE_BYTES_MAX:
             why = f"the handshake is larger than {HANDSHAKE_BYTES_MAX} bytes"
             raise AmqpError(AmqpReplyCode.FRAME_ERROR, why)
-        await _fill_or_hang_up(stream, stop := size + FRAME_OVERHEAD)
+        await _wait_for_bytes_or_hang_up(stream, stop := size + FRAME_OVERHEAD)
         if buffer[stop - 1] != FRAME_END:
             raise AmqpError(AmqpReplyCode.FRAME_ERROR, "a frame does not end with 0xCE")
         payload = bytes(buffer[FRAME_START.size : stop - 1])
@@ -148,6 +148,6 @@ async def _read_expected_method(stream: ByteStream, expected: str) -> dict[str, 
     return arguments
 
 
-async def _fill_or_hang_up(stream: ByteStream, size: int) -> None:
+async def _wait_for_bytes_or_hang_up(stream: ByteStream, size: int) -> None:
     if not await stream.fill(size):
         raise HangUp

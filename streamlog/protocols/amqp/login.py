@@ -35,7 +35,7 @@ async def log_in(
     if mechanism not in (offered := offered_mechanisms(call)):
         why = f"the mechanism {mechanism[:20]!r} is none of {', '.join(offered)}"
         raise AmqpError(AmqpReplyCode.ACCESS_REFUSED, why)
-    with _login_failure_as(AmqpReplyCode.ACCESS_REFUSED):
+    with _raise_login_failure_as(AmqpReplyCode.ACCESS_REFUSED):
         if mechanism == "EXTERNAL":
             await login.log_in(call.principal.name, None)
         else:
@@ -46,7 +46,7 @@ async def update_secret(login: MessagingLogin, secret: bytes) -> None:
     """Replace the connection's token or password with a newer one of the same user."""
     roles = login.roles
     if login.session.user:
-        with _login_failure_as(AmqpReplyCode.NOT_ALLOWED):
+        with _raise_login_failure_as(AmqpReplyCode.NOT_ALLOWED):
             await login.authenticate(secret.decode(errors="replace"))
     if login.roles != roles:  # The core's session keeps the roles with which it was opened.
         raise AmqpError(
@@ -55,7 +55,7 @@ async def update_secret(login: MessagingLogin, secret: bytes) -> None:
 
 
 @contextmanager
-def _login_failure_as(code: AmqpReplyCode) -> Iterator[None]:
+def _raise_login_failure_as(code: AmqpReplyCode) -> Iterator[None]:
     try:
         yield
     except StreamlogError as error:

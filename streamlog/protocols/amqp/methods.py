@@ -149,7 +149,7 @@ def decode_method(payload: bytes) -> tuple[str, dict[str, Any]]:
         else:
             bits, mask = (bits, mask << 1) if mask else (reader.read_field("B"), 1)
             arguments[name] = bool(bits & mask)
-    reader.check_end()
+    reader.check_no_bytes_left()
     arguments.pop("_", None)
     return method.name, arguments
 

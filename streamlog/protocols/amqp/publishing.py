@@ -47,8 +47,8 @@ class AmqpChannelPublisher:
     ) -> None:
         self._channel_number = number
         self._client = client
-        self._core_channel = core
-        self._shared = client.shared
+        self._messaging_channel = core
+        self._node_state = client.shared
         self.expected_frame_type = METHOD
         """The type of frame that must come next on this channel."""
         self._target = PublishTarget("", "", mandatory=False)
@@ -58,18 +58,18 @@ class AmqpChannelPublisher:
         self._reserved_bytes = 0
         """The bytes that the partly received message has reserved in its `ConnectionMemory`."""
         self.transaction: BufferedTransaction | None = None
-        self.has_confirms = False
-        self._published_before_confirms = 0
-        self._unconfirmed: OrderedDict[int, None] = OrderedDict()
+        self.is_in_confirm_mode = False
+        self._message_count_before_confirm_mode = 0
+        self._unconfirmed_numbers: OrderedDict[int, None] = OrderedDict()
 
     def handle_publish_frame(self, payload: bytes) -> None:
         """Start receiving a message: read its exchange and routing key from a `basic.publish` frame."""
-        if (target := self._shared.target_cache.get(payload)) is None:
+        if (target := self._node_state.target_cache.get(payload)) is None:
             exchange, routing_key, mandatory, immediate = decode_method(payload)[1].values()
             if immediate:
                 raise AmqpError(AmqpReplyCode.NOT_IMPLEMENTED, "immediate=true")
             target = PublishTarget(exchange, routing_key, mandatory)
-            self._shared.target_cache.put_if_small(payload, target, len(payload))
+            self._node_state.target_cache.put_if_small(payload, target, len(payload))
         self._target = target
         self.expected_frame_type = HEADER
 
@@ -108,11 +108,11 @@ class AmqpChannelPublisher:
         properties = self._properties
         self.expected_frame_type = METHOD
         if self._reserved_bytes:
-            self._release_message()
+            self._release_message_buffer()
         if self.transaction is None:
             self._publish(self._target, properties, payload)
         else:
-            returned = self._return_envelope if self._target.mandatory else None
+            returned = self._return_unroutable_message if self._target.mandatory else None
             self.transaction.add_message(
                 self._decode_and_check_envelope(self._target, properties), payload, returned
             )
@@ -121,21 +121,21 @@ class AmqpChannelPublisher:
         self._client.held_memory.reserve(size)
         self._reserved_bytes += size
 
-    def _release_message(self) -> None:
+    def _release_message_buffer(self) -> None:
         self._client.held_memory.release(self._reserved_bytes)
         self._reserved_bytes = 0
         self._properties = b""
         self._body = bytearray()
 
     def _decode_and_check_envelope(self, target: PublishTarget, properties: bytes) -> Envelope:
-        if (envelope := self._shared.envelope_cache.get((target, properties))) is None:
+        if (envelope := self._node_state.envelope_cache.get((target, properties))) is None:
             exchange, key, _ = target
             if not exchange:
                 exchange, key = parse_reply_address(key)
             envelope = decode_envelope(exchange, key, properties)
             if "expiration" in envelope.properties:  # The core would accept its own mark EXPIRED.
                 check_expiration(envelope.properties["expiration"])
-            self._shared.envelope_cache.put_if_small(
+            self._node_state.envelope_cache.put_if_small(
                 (target, properties), envelope, len(properties)
             )
         user = self._client.user
@@ -145,16 +145,16 @@ class AmqpChannelPublisher:
         return envelope
 
     def _publish(self, target: PublishTarget, properties: bytes, body: bytes) -> None:
-        publisher = self._core_channel.publisher
+        publisher = self._messaging_channel.publisher
         if (
             not publisher.publish(self._decode_and_check_envelope(target, properties), body)
             and target.mandatory
         ):
             self._send_basic_return(target.exchange, target.routing_key, properties, body)
-        if self.has_confirms:
-            self._unconfirmed[publisher.published_count] = None
+        if self.is_in_confirm_mode:
+            self._unconfirmed_numbers[publisher.published_count] = None
 
-    def _return_envelope(self, message: Envelope, body: bytes) -> None:
+    def _return_unroutable_message(self, message: Envelope, body: bytes) -> None:
         self._send_basic_return(
             message.exchange, message.routing_key, encode_properties(message), body
         )
@@ -176,22 +176,24 @@ class AmqpChannelPublisher:
 
     def enable_confirms(self) -> None:
         """Turn on publisher confirms. Call this only when all messages published so far are stored."""
-        if not self.has_confirms:
-            self.has_confirms = True
-            self._published_before_confirms = self._core_channel.publisher.published_count
+        if not self.is_in_confirm_mode:
+            self.is_in_confirm_mode = True
+            self._message_count_before_confirm_mode = (
+                self._messaging_channel.publisher.published_count
+            )
 
     def send_confirms(self, numbers: range, refusal: StreamlogError | None) -> None:
         """Send publisher confirms for these messages: `basic.ack`, or `basic.nack` if they were refused.
 
         One frame with `multiple` covers them all, unless an earlier message is still unconfirmed.
         """
-        if not self.has_confirms:
+        if not self.is_in_confirm_mode:
             return
-        multiple = len(numbers) > 1 and numbers.start == next(iter(self._unconfirmed))
+        multiple = len(numbers) > 1 and numbers.start == next(iter(self._unconfirmed_numbers))
         for number in numbers:
-            del self._unconfirmed[number]
+            del self._unconfirmed_numbers[number]
         for number in numbers[-1:] if multiple else numbers:
-            tag = number - self._published_before_confirms
+            tag = number - self._message_count_before_confirm_mode
             answer = (
                 ("basic.nack", tag, multiple, False) if refusal else ("basic.ack", tag, multiple)
             )
@@ -199,6 +201,6 @@ class AmqpChannelPublisher:
 
     def discard_unpublished(self) -> None:
         """Drop the partly received message, and the messages of the open transaction."""
-        self._release_message()
+        self._release_message_buffer()
         if self.transaction:
             self.transaction.discard()

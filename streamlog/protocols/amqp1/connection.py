@@ -21,7 +21,7 @@ from streamlog.model.version import VERSION
 from streamlog.protocols.amqp1 import frames
 from streamlog.protocols.amqp1.errors import Amqp1Condition, Amqp1Error, limit_exceeded_error
 from streamlog.protocols.amqp1.frames import FRAME_BYTES_MAX, FRAME_BYTES_MIN, Composite
-from streamlog.protocols.amqp1.session import AmqpSession, outcome_of_unsettled
+from streamlog.protocols.amqp1.session import AmqpSession, outcome_for_unsettled_on_close
 from streamlog.protocols.amqp1.transactions import Amqp1OpenTransactions
 from streamlog.protocols.amqp1.values import Symbol
 from streamlog.protocols.amqp1.window import WORK_PER_FRAME, WORK_PER_TURN, Amqp1ConnectionContext
@@ -70,7 +70,7 @@ class Amqp1Connection(BaseMessagingConnection[Amqp1Error]):
         super().__init__(self._protocol, stream, resources)
         self._stage: Literal["header", "sasl", "opening", "open"] = "header"
         self._sessions: dict[int, AmqpSession] = {}
-        self._sessions_to_settle: dict[AmqpSession, None] = {}
+        self._sessions_owing_dispositions: dict[AmqpSession, None] = {}
         """The sessions that still have to answer a disposition of the client."""
         self._transactions = Amqp1OpenTransactions()
         self._heartbeat_ms = 0
@@ -82,12 +82,12 @@ class Amqp1Connection(BaseMessagingConnection[Amqp1Error]):
         while self._close_reason is None:
             size = self._next_frame_size()
             if len(buffer) < size or client.work_since_yield >= WORK_PER_TURN:
-                while self._sessions_to_settle:
-                    await self._sessions_to_settle.popitem()[0].answer_dispositions()
+                while self._sessions_owing_dispositions:
+                    await self._sessions_owing_dispositions.popitem()[0].answer_dispositions()
                 if client.work_since_yield >= WORK_PER_TURN:
                     client.work_since_yield = 0
                     await asyncio.sleep(0)
-                await self._fill_or_hang_up(size)
+                await self._wait_for_bytes_or_hang_up(size)
                 continue
             client.work_since_yield += WORK_PER_FRAME + size
             channel, frame, payload = frames.decode_frame(self._take_bytes(size))
@@ -118,7 +118,7 @@ class Amqp1Connection(BaseMessagingConnection[Amqp1Error]):
         else:
             await session.handle_frame(frame, payload)
             if session.unanswered_dispositions:
-                self._sessions_to_settle[session] = None
+                self._sessions_owing_dispositions[session] = None
 
     def _begin_session(
         self, client: Amqp1ConnectionContext, channel: int, frame: Composite
@@ -128,7 +128,7 @@ class Amqp1Connection(BaseMessagingConnection[Amqp1Error]):
     async def _end_sessions(self, channels: list[int], frame: Composite) -> None:
         for each in channels:
             await self._sessions[each].wait_for_dispositions()
-        outcome = outcome_of_unsettled(frame)
+        outcome = outcome_for_unsettled_on_close(frame)
         for link in [
             link for each in channels for link in self._sessions.pop(each).release(outcome)
         ]:
@@ -146,7 +146,7 @@ class Amqp1Connection(BaseMessagingConnection[Amqp1Error]):
             raise Amqp1Error(Amqp1Condition.FRAMING_ERROR, why)
         return size
 
-    async def _fill_or_hang_up(self, size: int) -> None:
+    async def _wait_for_bytes_or_hang_up(self, size: int) -> None:
         if not await self._wait_for_bytes(size):
             raise HangUp
 
@@ -168,7 +168,7 @@ class Amqp1Connection(BaseMessagingConnection[Amqp1Error]):
             await self._log_in()
             self._send_frame("sasl-outcome", code=0)
             self._stage = "header"
-        await self._fill_or_hang_up(8)
+        await self._wait_for_bytes_or_hang_up(8)
         self._output.add(frames.AMQP_HEADER)
         if (header := self._take_bytes(8)) != frames.AMQP_HEADER:
             raise HangUp(f"the protocol header {header!a} is not that of AMQP 1.0")
@@ -185,7 +185,7 @@ class Amqp1Connection(BaseMessagingConnection[Amqp1Error]):
         stream = self._stream
         frame = None
         while frame is None:
-            await self._fill_or_hang_up(8)
+            await self._wait_for_bytes_or_hang_up(8)
             if (
                 stream.received_bytes - len(stream.buffer) + (size := self._next_frame_size())
                 > HANDSHAKE_BYTES_MAX
@@ -193,7 +193,7 @@ class Amqp1Connection(BaseMessagingConnection[Amqp1Error]):
                 raise limit_exceeded_error(
                     HANDSHAKE_BYTES_MAX, "bytes before the connection is open"
                 )
-            await self._fill_or_hang_up(size)
+            await self._wait_for_bytes_or_hang_up(size)
             frame = frames.decode_frame(self._take_bytes(size))[1]
         if frame.kind != kind:
             raise Amqp1Error(Amqp1Condition.ILLEGAL_STATE, f"expected {kind}, but got {frame.kind}")
@@ -302,8 +302,8 @@ class Amqp1Connection(BaseMessagingConnection[Amqp1Error]):
                 self._send_open({"amqp:connection-establishment-failed": True})
             self._send_frame("close", error=frames.build_error_composite(refusal))
 
-    def _release_adapter_state(self) -> None:
-        self._sessions_to_settle.clear()
+    def _release_protocol_state(self) -> None:
+        self._sessions_owing_dispositions.clear()
         while self._sessions:
             self._sessions.popitem()[1].release("requeued")
 

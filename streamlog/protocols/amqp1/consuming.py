@@ -43,7 +43,7 @@ _OUTCOME_BY_STATE: Final[dict[str, DeliveryOutcome]] = {
 }  # fmt: skip
 
 
-def outcome_of_state(state: Composite | None) -> DeliveryOutcome | None:
+def outcome_of_delivery_state(state: Composite | None) -> DeliveryOutcome | None:
     """Translate an AMQP delivery state, such as `accepted`, into the messaging core's outcome.
 
     Return None for a state that does not end the delivery, such as `received`.
@@ -81,22 +81,22 @@ class ConsumerLink(Amqp1Link):
         super().__init__(window, handle)
         self.channel, self.unsettled = self.client.session.open_channel(self), unsettled
         """The unsettled deliveries of the whole session, by their ids."""
-        self.numbers_in_transactions: set[int] = set()
+        self.delivery_numbers_in_transactions: set[int] = set()
         """The numbers of the deliveries settled in open transactions. They keep the channel open."""
         self._delivery_id_by_number: dict[int, int] = {}
         self._consumer: ChannelConsumer | None = None
-        self._interest = SubscriptionOptions()
+        self._subscription_options = SubscriptionOptions()
         self._default_outcome: DeliveryOutcome = "unseen"
         self._unsent_messages: deque[tuple[int, Record, int, int]] = deque()
         """The number, record, count of failed deliveries and size of each unsent message."""
         self._unsent_bytes = self._message_bytes_max = self._undeliverable_count = (
-            self._last_number
+            self._last_delivery_number
         ) = 0
-        self.is_presettled = self._is_draining = self._has_dead_letters = (
-            self._is_subscription_lookup
+        self.is_presettled = self._is_draining = self._has_dead_letter_exchange = (
+            self._is_attached_to_unsubscribe
         ) = False
 
-    async def _open_terminus(self, attach: Composite) -> dict[str, Any]:
+    async def _open_source_or_target(self, attach: Composite) -> dict[str, Any]:
         if (source := attach.source) is None:
             return {"source": await self._find_durable_subscription(attach)}
         if source.kind != "source":
@@ -108,7 +108,9 @@ class ConsumerLink(Amqp1Link):
                 f"ADDRESS::QUEUE is not supported, as in {address.key!a}; use a shared subscription"
             )
         if address.exchange:
-            self._interest = interest = self._with_subscription_name(interest, attach.name, source)
+            self._subscription_options = interest = self._with_subscription_name(
+                interest, attach.name, source
+            )
             if address.key.startswith(TEMPORARY_PREFIX):
                 await self.client.session.find_queue(address.key, "take from")
         elif source.distribution_mode == "copy":
@@ -120,10 +122,10 @@ class ConsumerLink(Amqp1Link):
         )
         if consumer.timeout_ms == CONSUMER_TIMEOUT_MS:  # JMS may keep its prefetch for any time.
             consumer.timeout_ms = TTL_MS_MAX
-        self._has_dead_letters = consumer.link.options.dead_letter_exchange is not None
+        self._has_dead_letter_exchange = consumer.link.options.dead_letter_exchange is not None
         self.is_presettled = attach.snd_settle_mode == 1
         self._message_bytes_max = attach.max_message_size
-        self._default_outcome = outcome_of_state(source.default_outcome) or "unseen"
+        self._default_outcome = outcome_of_delivery_state(source.default_outcome) or "unseen"
         return {"source": source}
 
     def _parse_filters(self, source: Composite) -> SubscriptionOptions:
@@ -162,8 +164,8 @@ class ConsumerLink(Amqp1Link):
         if (found := await self.client.endpoints.describe_subscription(interest)) is None:
             why = f"there is no durable subscription named {interest.name!a}"
             raise Amqp1Error(Amqp1Condition.NOT_FOUND, why)
-        self._interest = interest
-        self._is_subscription_lookup = True
+        self._subscription_options = interest
+        self._is_attached_to_unsubscribe = True
         bound_to, _ = found
         address = f"/exchanges/{quote(bound_to.exchange, safe='')}/{quote(bound_to.key, safe='')}"
         return build_composite("source", address=address, durable=2, expiry_policy="never")
@@ -204,7 +206,7 @@ class ConsumerLink(Amqp1Link):
             self._unsent_messages.pop() for _ in range(len(self._unsent_messages) - keep_count)
         ]
         self._add_unsent_bytes(-sum(size for _, _, _, size in returned))
-        self._settle_in_channel([number for number, _, _, _ in reversed(returned)], "unseen")
+        self._settle_in_messaging_core([number for number, _, _, _ in reversed(returned)], "unseen")
 
     def _add_unsent_bytes(self, size: int) -> None:
         self._unsent_bytes += size
@@ -225,7 +227,7 @@ class ConsumerLink(Amqp1Link):
         self._add_unsent_bytes(-size)
         if expires_at_ms and expiration_ms(record) == 0 and self._consumer:
             # It expired before it reached the queue, which passes it to a waiting consumer anyway.
-            self._settle_in_channel([number], "rejected")
+            self._settle_in_messaging_core([number], "rejected")
             replacements = 0 if self._is_draining else 1
             self._consumer.grant_credit(self._consumer.remaining_credit + replacements)
             self.window.schedule_sender(self)
@@ -233,7 +235,7 @@ class ConsumerLink(Amqp1Link):
             return None
         self._delivery_count += 1
         self._credit = self._credit - 1
-        self._last_number = number
+        self._last_delivery_number = number
         if not self.is_presettled:
             self.track_unsettled(UnsettledDelivery(self, delivery_id, number, expires_at_ms))
         return data
@@ -246,7 +248,7 @@ class ConsumerLink(Amqp1Link):
 
     def on_message_sent(self) -> None:
         if self.is_presettled:
-            self._settle_in_channel([self._last_number], "acknowledged")
+            self._settle_in_messaging_core([self._last_delivery_number], "acknowledged")
         self._resume_if_all_sent()
 
     # Settlements.
@@ -268,23 +270,27 @@ class ConsumerLink(Amqp1Link):
         for each in deliveries:
             self._delivery_id_by_number.pop(each.number, None)
         consumer = self._consumer
-        if outcome == "unseen" and consumer and self.channel.supports_returned(consumer.link):
+        if (
+            outcome == "unseen"
+            and consumer
+            and self.channel.supports_returned_outcome(consumer.link)
+        ):
             outcome = "returned"  # The queue may delay what a client releases.
         if (outcome := outcome or self._default_outcome) == "undeliverable":
-            if not self._has_dead_letters:
+            if not self._has_dead_letter_exchange:
                 now_ms = self.client.session.core.clock.wall_ms()
                 count = len(deliveries)
                 deliveries = [e for e in deliveries if 0 < (e.expires_at_ms or 0) <= now_ms]
                 self._undeliverable_count += count - len(deliveries)
             outcome = "rejected"
-        self._settle_in_channel([each.number for each in deliveries], outcome)
+        self._settle_in_messaging_core([each.number for each in deliveries], outcome)
         if self._undeliverable_count > UNDELIVERABLE_MAX:
             self.on_failed(
                 limit_exceeded_error(UNDELIVERABLE_MAX, "undeliverable messages for a link")
             )
         self._close_channel_if_done()
 
-    def _settle_in_channel(self, numbers: list[int], outcome: SettleOutcome) -> None:
+    def _settle_in_messaging_core(self, numbers: list[int], outcome: SettleOutcome) -> None:
         if numbers and not self.channel.is_closed:
             self.channel.settle(numbers, outcome)
 
@@ -294,7 +300,7 @@ class ConsumerLink(Amqp1Link):
         self._consumer = None
         if consumer in self.channel.consumers:
             self.channel.remove_consumer(consumer)
-        self._settle_in_channel(
+        self._settle_in_messaging_core(
             [
                 n
                 for n, each in self._delivery_id_by_number.items()
@@ -308,21 +314,23 @@ class ConsumerLink(Amqp1Link):
         self._close_channel_if_done()
 
     def _close_channel_if_done(self) -> None:
-        if self.is_ended and not self.numbers_in_transactions:
+        if self.is_ended and not self.delivery_numbers_in_transactions:
             self.channel.close()
             self.channel.listener = NullChannelListener()  # This breaks a reference cycle.
 
     async def finish_detach(self, *, is_closed: bool) -> None:
         await self.channel.flush()
         await super().finish_detach(is_closed=is_closed)
-        if is_closed and self._interest.is_durable:
+        if is_closed and self._subscription_options.is_durable:
             try:
-                await self.client.endpoints.unsubscribe(self._interest)
+                await self.client.endpoints.unsubscribe(self._subscription_options)
             except StreamlogError as error:
                 if error.reason is not Reason.DECLARATION_CONFLICT:
                     raise
-                if self._is_subscription_lookup:
-                    why = f"the subscription {self._interest.name!a} still has a consumer"
+                if self._is_attached_to_unsubscribe:
+                    why = (
+                        f"the subscription {self._subscription_options.name!a} still has a consumer"
+                    )
                     raise Amqp1Error(Amqp1Condition.RESOURCE_LOCKED, why) from None
 
     # The core calls these methods, and `on_failed`.

@@ -179,7 +179,9 @@ def encode_frame(channel: int, kind: str, payload: bytes = b"", /, **fields: Any
     return FRAME_START.pack(8 + len(body), 2, kind.startswith("sasl"), channel) + body
 
 
-def encode_full_frame(channel: int, kind: str, payload: bytes = b"", /, **fields: Any) -> bytes:
+def encode_frame_with_all_fields(
+    channel: int, kind: str, payload: bytes = b"", /, **fields: Any
+) -> bytes:
     """Encode a frame including its trailing null fields, which some clients require."""
     return encode_frame(
         channel, kind, payload, **{_LAYOUT_BY_KIND[kind].fields[-1][0]: None} | fields

@@ -71,7 +71,7 @@ class Amqp1Link(ABC):
         try:
             if frame.unsettled or frame.incomplete_unsettled:
                 raise unsupported_error(_NO_RECOVERY_MESSAGE)
-            answer |= await self._open_terminus(frame)
+            answer |= await self._open_source_or_target(frame)
         except REFUSAL_ERRORS as error:
             if Amqp1Error.from_error(error).code is not Amqp1Condition.CONNECTION_FORCED:
                 self.window.send_frame("attach", is_receiver=not frame.is_receiver, **answer)
@@ -79,7 +79,7 @@ class Amqp1Link(ABC):
         self.window.send_frame("attach", is_receiver=not frame.is_receiver, **answer)
 
     @abstractmethod
-    async def _open_terminus(self, attach: Composite) -> dict[str, Any]:
+    async def _open_source_or_target(self, attach: Composite) -> dict[str, Any]:
         """Open the source or target that the client's `attach` frame names.
 
         Return the fields that describe it in the `attach` frame with which the node replies.
@@ -157,7 +157,7 @@ class IncomingLink(Amqp1Link):
     def __init__(self, window: SessionWindow, handle: int) -> None:
         super().__init__(window, handle)
         self._first_transfer: Composite | None = None
-        self._refusal: Amqp1Error | None = None
+        self._rejection_error: Amqp1Error | None = None
         """Why the pieces of the current message are being discarded."""
         self._pieces = bytearray()
         self._settles_first = True
@@ -184,20 +184,20 @@ class IncomingLink(Amqp1Link):
                 f"delivery {frame.delivery_id} began before the previous one ended"
             )
         if first is not frame or frame.more:
-            self._buffer_piece(payload)
+            self._buffer_message_part(payload)
             first.settled, first.state = first.settled or frame.settled, first.state or frame.state
             self._first_transfer = _without_large_fields(first)
             if frame.more and not frame.aborted:
                 return
             payload = bytes(self._pieces)
-            self._drop_pieces()
+            self._drop_partial_message()
         self._delivery_count += 1
         self._credit -= 1
         if self._credit <= LINK_CREDIT // 2:
             self._credit = LINK_CREDIT
             self._send_flow()
-        refusal = self._refusal
-        self._refusal = None
+        refusal = self._rejection_error
+        self._rejection_error = None
         if refusal and not frame.aborted:
             self._refuse_transfer(first, refusal)
         elif not frame.aborted:
@@ -206,20 +206,20 @@ class IncomingLink(Amqp1Link):
             except REFUSAL_ERRORS as error:
                 self._refuse_transfer(first, Amqp1Error.from_error(error))
 
-    def _buffer_piece(self, piece: bytes) -> None:
+    def _buffer_message_part(self, piece: bytes) -> None:
         """Buffer a piece of a message. If the message is too large, refuse it and drop its pieces."""
-        if self._refusal:
+        if self._rejection_error:
             return
         try:
             self.client.held_memory.reserve(len(piece))
             self._pieces += piece
         except StreamlogError as error:
-            self._refusal = Amqp1Error.from_error(error)
+            self._rejection_error = Amqp1Error.from_error(error)
         if len(self._pieces) > self.message_bytes_max:
             why = f"a message may have at most {self.message_bytes_max:,} bytes"
-            self._refusal = Amqp1Error(Amqp1Condition.MESSAGE_SIZE_EXCEEDED, why)
-        if self._refusal:
-            self._drop_pieces()
+            self._rejection_error = Amqp1Error(Amqp1Condition.MESSAGE_SIZE_EXCEEDED, why)
+        if self._rejection_error:
+            self._drop_partial_message()
 
     def _refuse_transfer(self, transfer: Composite, error: Amqp1Error) -> None:
         self.reject(None if transfer.settled else transfer.delivery_id, error)
@@ -256,9 +256,9 @@ class IncomingLink(Amqp1Link):
             self._refuse_transfer(
                 self._first_transfer, malformed_error("its link ended in the middle of it")
             )
-        self._drop_pieces()
+        self._drop_partial_message()
 
-    def _drop_pieces(self) -> None:
+    def _drop_partial_message(self) -> None:
         self.client.held_memory.release(len(self._pieces))
         self._first_transfer = None
         self._pieces = bytearray()

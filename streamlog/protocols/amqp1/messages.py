@@ -82,7 +82,7 @@ def to_envelope_and_body(
     properties = _time_properties(message, now_ms)
     headers = to_headers(message.map_sections.get(APPLICATION_PROPERTIES, {}))
     for field, value in vars(amqp_properties).items():
-        if field in _TEXT_PROPERTY_NAMES and (text := _short_text(value)) is not None:
+        if field in _TEXT_PROPERTY_NAMES and (text := _to_text_if_short(value)) is not None:
             properties[_TEXT_PROPERTY_NAMES[field]] = text
     check_name("group id", amqp_properties.group_id or "")
     if "correlation_id" not in properties and isinstance(amqp_properties.correlation_id, bytes):
@@ -102,7 +102,8 @@ def to_envelope_and_body(
 def to_headers(application_properties: dict[Any, Any]) -> Table:
     """Convert an AMQP message's application properties to `Envelope` headers. Raises Amqp1Error."""
     return {
-        _header_name(name): _header_value(each) for name, each in application_properties.items()
+        _to_header_name(name): _to_header_value(each)
+        for name, each in application_properties.items()
     }
 
 
@@ -140,14 +141,14 @@ def _time_properties(message: MessageSections, now_ms: int) -> dict[str, Any]:
     return found
 
 
-def _short_text(value: Any) -> str | None:
+def _to_text_if_short(value: Any) -> str | None:
     text = (
         to_correlation_id(value[: TEXT_BYTES_MAX + 1]) if isinstance(value, bytes) else str(value)
     )
     return text if len(text.encode()) <= TEXT_BYTES_MAX else None
 
 
-def _header_name(name: Any) -> str:
+def _to_header_name(name: Any) -> str:
     """Convert the name of an application property to the name of a header.
 
     A name that is too long, or that affects routing or delays (CC, BCC, x-delay), gets the prefix
@@ -160,7 +161,7 @@ def _header_name(name: Any) -> str:
     return str(name)
 
 
-def _header_value(value: Any) -> Any:
+def _to_header_value(value: Any) -> Any:
     kind = type(value).__name__
     if value is None or type(value) in (str, bool, int, float, bytes):
         return value
@@ -182,7 +183,7 @@ def _split_off_body(data: bytes, message: MessageSections) -> tuple[bytes, bytes
     """
     pieces = list[Any]()
     contents = []
-    at = message.forwarded_sections_at
+    at = message.consumer_sections_start
     prefix = ORIGINAL_PREFIX
     for start, value_at, content_at, end in message.body:
         if (code := data[value_at]) in STRING_CODES:
@@ -218,15 +219,19 @@ def encode_message(envelope: Envelope, body: bytes, failures: int) -> tuple[byte
     header = _encode_header_section(
         get("delivery_mode"), get("priority"), get("expiration", ""), failures
     )
-    if (original := restore_original(envelope, body)) is None:
-        return header + _encode_foreign_message(envelope, body), None
+    if (original := restore_original_message(envelope, body)) is None:
+        return header + _encode_other_protocol_message(envelope, body), None
     data, message = original
     if envelope.is_dead_letter:
-        return header + _encode_dead_letter_head(envelope, message) + data[message.body_at :], None
-    return header + data[message.forwarded_sections_at :], message.properties.absolute_expiry_time
+        return header + _encode_dead_letter_metadata(envelope, message) + data[
+            message.body_start :
+        ], None
+    return header + data[message.consumer_sections_start :], message.properties.absolute_expiry_time
 
 
-def restore_original(envelope: Envelope, body: bytes) -> tuple[bytes, MessageSections] | None:
+def restore_original_message(
+    envelope: Envelope, body: bytes
+) -> tuple[bytes, MessageSections] | None:
     """Return a message as its sender encoded it, or None if it came through another protocol."""
     if (original := envelope.protocol_details.removeprefix(TEXT_BODY_PREFIX)).startswith(
         ORIGINAL_PREFIX
@@ -248,7 +253,7 @@ def _encode_header_section(
     )
 
 
-def _encode_dead_letter_head(envelope: Envelope, message: MessageSections) -> bytes:
+def _encode_dead_letter_metadata(envelope: Envelope, message: MessageSections) -> bytes:
     """Encode the sections that precede the body of a dead-lettered message.
 
     This adds the `x-first-death-*` and `x-last-death-*` headers. It removes the expiry time, because a
@@ -260,7 +265,7 @@ def _encode_dead_letter_head(envelope: Envelope, message: MessageSections) -> by
         if name.startswith(("x-first-death-", "x-last-death-"))
     }
     fields = vars(message.properties) | {"absolute_expiry_time": None}
-    return encode_head_sections(
+    return encode_metadata_sections(
         message.map_sections.get(ANNOTATIONS),
         fields,
         message.map_sections.get(APPLICATION_PROPERTIES, {}) | causes,
@@ -307,7 +312,7 @@ def sections_from_envelope(
     return message_annotations, fields, application_properties
 
 
-def _encode_foreign_message(envelope: Envelope, body: bytes) -> bytes:
+def _encode_other_protocol_message(envelope: Envelope, body: bytes) -> bytes:
     message_annotations, fields, application_properties = sections_from_envelope(envelope)
     section = DescribedValue(DATA, body)
     if envelope.protocol_details.startswith(TEXT_BODY_PREFIX) or fields.get(
@@ -315,12 +320,12 @@ def _encode_foreign_message(envelope: Envelope, body: bytes) -> bytes:
     ).startswith("text/"):
         with suppress(UnicodeDecodeError):
             section = DescribedValue(VALUE, body.decode())
-    return encode_head_sections(message_annotations, fields, application_properties) + encode(
+    return encode_metadata_sections(message_annotations, fields, application_properties) + encode(
         section
     )
 
 
-def encode_head_sections(
+def encode_metadata_sections(
     message_annotations: dict[Any, Any] | None,
     fields: dict[str, Any],
     application_properties: dict[str, Any],

@@ -75,7 +75,7 @@ class ProducerLink(IncomingLink):
         self._transactions = transactions
         self._address: Address | None = None
 
-    async def _open_terminus(self, attach: Composite) -> dict[str, Any]:
+    async def _open_source_or_target(self, attach: Composite) -> dict[str, Any]:
         if (target := attach.target) is None or target.kind != "target":
             raise malformed_error("a link on which the client sends needs a target")
         if target.address or target.dynamic:
@@ -99,7 +99,7 @@ class ProducerLink(IncomingLink):
             await flow.wait_until_may_publish()
         address, envelope, body = self._parse_message(data)
         is_delayed = "delay_ms" in envelope.properties
-        if not endpoints.is_ready(address, is_delayed=is_delayed):
+        if not endpoints.is_ready_to_publish(address, is_delayed=is_delayed):
             await endpoints.prepare(address, is_delayed=is_delayed)
         endpoints.require_exists(address)
         delivery_id = None if transfer.settled else transfer.delivery_id

@@ -65,9 +65,9 @@ class MessageSections:
         self.properties = _NO_PROPERTIES
         self.map_sections: dict[int, dict[Any, Any]] = {}
         self.body: list[BodySection] = []
-        self.forwarded_sections_at = self.body_at = 0
-        """`forwarded_sections_at` is where the sections for consumers begin, and `body_at` is where the body begins."""
-        self.trailing_annotations_at = 0
+        self.consumer_sections_start = self.body_start = 0
+        """`consumer_sections_start` is where the sections for consumers begin, and `body_start` is where the body begins."""
+        self.trailing_annotations_start = 0
         """Where the delivery annotations begin if they come last, or 0. They stay undecoded then."""
         reader = Amqp1ValueReader(data)
         last = 0
@@ -77,7 +77,7 @@ class MessageSections:
             name = None if data[start] else reader.read_value()
             code = _SECTION_CODES.get(name, 0) if isinstance(name, (int, str)) else 0
             if may_end_with_annotations and code == DELIVERY_ANNOTATIONS < last:
-                self.trailing_annotations_at = start
+                self.trailing_annotations_start = start
                 break
             is_repeated = code == last and code in (DATA, SEQUENCE)
             if not is_repeated and (code <= last or (self.body and code != FOOTER)):
@@ -112,6 +112,6 @@ class MessageSections:
                 f"the section {_SECTION_NAMES[code - HEADER]} does not hold a map"
             )
         if code <= DELIVERY_ANNOTATIONS:
-            self.forwarded_sections_at = end
+            self.consumer_sections_start = end
         if code < DATA:
-            self.body_at = end
+            self.body_start = end

@@ -10,7 +10,11 @@ from itertools import groupby
 from typing import Final
 
 from streamlog.messaging.session import MessagingChannel, SettleOutcome
-from streamlog.protocols.amqp1.consuming import ConsumerLink, UnsettledDelivery, outcome_of_state
+from streamlog.protocols.amqp1.consuming import (
+    ConsumerLink,
+    UnsettledDelivery,
+    outcome_of_delivery_state,
+)
 from streamlog.protocols.amqp1.errors import (
     REFUSAL_ERRORS,
     Amqp1Condition,
@@ -26,7 +30,7 @@ from streamlog.protocols.amqp1.window import WINDOW_FRAMES, Amqp1ConnectionConte
 LINKS_MAX: Final = 4_096
 
 
-def outcome_of_unsettled(frame: Composite) -> SettleOutcome:
+def outcome_for_unsettled_on_close(frame: Composite) -> SettleOutcome:
     """Return how to requeue the messages that are unsettled at a `detach`, `end` or `close` frame.
 
     If the frame has an error, they count as failed deliveries. Otherwise the client has settled every
@@ -51,8 +55,8 @@ class AmqpSession:
         self._confirms = SessionConfirmListener()
         self._channel: MessagingChannel | None = None
         self._links: dict[int, Amqp1Link] = {}
-        self._unsettled: dict[int, UnsettledDelivery] = {}
-        self._links_to_flush: dict[ConsumerLink, None] = {}
+        self._unsettled_deliveries: dict[int, UnsettledDelivery] = {}
+        self._links_with_uncommitted_outcomes: dict[ConsumerLink, None] = {}
         self.unanswered_dispositions: list[Composite] = []
         """The client's unsettled dispositions. The node answers them once they are committed."""
         self._window.send_frame(
@@ -80,7 +84,7 @@ class AmqpSession:
                 elif frame.echo:
                     self._window.send_flow()
             case "attach":
-                link = self._links[frame.handle] = self._admit_link(frame)
+                link = self._links[frame.handle] = self._create_link_within_limits(frame)
                 await self._pass_to_link(link, frame, payload)
             case "detach":
                 await self._handle_detach(self._find_link(frame), frame)
@@ -116,7 +120,7 @@ class AmqpSession:
             )
         return link
 
-    def _admit_link(self, attach: Composite) -> Amqp1Link:
+    def _create_link_within_limits(self, attach: Composite) -> Amqp1Link:
         if (handle := attach.handle) in self._links:
             raise Amqp1Error(Amqp1Condition.HANDLE_IN_USE, f"another link has the handle {handle}")
         if max(handle, self._client.link_count) >= LINKS_MAX:
@@ -128,7 +132,7 @@ class AmqpSession:
 
     def _create_link(self, handle: int, attach: Composite) -> Amqp1Link:
         if attach.is_receiver:
-            return ConsumerLink(self._window, handle, self._unsettled)
+            return ConsumerLink(self._window, handle, self._unsettled_deliveries)
         self._channel = self._channel or self._client.session.open_channel(self._confirms)
         if attach.target and attach.target.kind == "coordinator":
             return CoordinatorLink(self._window, handle, self._channel, self._transactions)
@@ -138,7 +142,7 @@ class AmqpSession:
         await self.wait_for_dispositions()
         must_answer = not link.is_ended
         refusal = None
-        link.release(outcome_of_unsettled(frame))
+        link.release(outcome_for_unsettled_on_close(frame))
         del self._links[link.handle]
         self._client.link_count -= 1
         try:  # A link that has failed must not delete its durable subscription.
@@ -155,7 +159,7 @@ class AmqpSession:
         work = None
         if state and state.kind == "transactional-state":
             state, work = state.outcome, self._transactions[state.txn_id]
-        if (outcome := outcome_of_state(state)) is None and not frame.settled:
+        if (outcome := outcome_of_delivery_state(state)) is None and not frame.settled:
             return
         taken = self._pop_unsettled(frame.first, frame.first if frame.last is None else frame.last)
         if work and not taken:
@@ -166,13 +170,13 @@ class AmqpSession:
             else:
                 link.settle(list(deliveries), outcome)
                 if not frame.settled:
-                    self._links_to_flush[link] = None
+                    self._links_with_uncommitted_outcomes[link] = None
         if taken and not (work or frame.settled):
             self.unanswered_dispositions.append(frame)
 
     def _pop_unsettled(self, first: int, last: int) -> list[UnsettledDelivery]:
         """Remove and return the unsettled deliveries with ids from `first` to `last`, inclusive."""
-        unsettled = self._unsettled
+        unsettled = self._unsettled_deliveries
         span = (last - first) & SERIAL_MASK
         if span > SERIAL_MASK // 2:
             raise Amqp1Error(
@@ -190,8 +194,8 @@ class AmqpSession:
 
         This waits until their outcomes are committed, and then sends a settled disposition for each.
         """
-        while self._links_to_flush:
-            await self._links_to_flush.popitem()[0].channel.flush()
+        while self._links_with_uncommitted_outcomes:
+            await self._links_with_uncommitted_outcomes.popitem()[0].channel.flush()
         for each in self.unanswered_dispositions:
             self._window.send_frame(
                 "disposition", **vars(each) | {"is_receiver": False, "settled": True}

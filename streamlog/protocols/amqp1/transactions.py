@@ -42,7 +42,7 @@ class Amqp1Transaction:
         self.messages = BufferedTransaction(channel, client.held_memory)
         self.addresses: dict[Address, None] = {}
         self.failure = ""
-        self._outcomes: dict[
+        self._deliveries_by_outcome: dict[
             tuple[ConsumerLink, DeliveryOutcome | None, bool], list[UnsettledDelivery]
         ] = {}
 
@@ -57,15 +57,15 @@ class Amqp1Transaction:
 
         The caller must have removed the deliveries from the session's unsettled deliveries.
         """
-        (link := deliveries[0].link).numbers_in_transactions.update(
+        (link := deliveries[0].link).delivery_numbers_in_transactions.update(
             each.number for each in deliveries
         )
-        self._outcomes.setdefault((link, outcome, is_settled), []).extend(deliveries)
+        self._deliveries_by_outcome.setdefault((link, outcome, is_settled), []).extend(deliveries)
 
     async def commit(self) -> None:
         """Commit the transaction, and wait until it has taken effect. Raises Amqp1Error."""
-        acknowledged = {link.channel: list[int]() for link, _, _ in self._outcomes}
-        for (link, outcome, _), deliveries in self._outcomes.items():
+        acknowledged = {link.channel: list[int]() for link, _, _ in self._deliveries_by_outcome}
+        for (link, outcome, _), deliveries in self._deliveries_by_outcome.items():
             acknowledged[link.channel] += [
                 e.number for e in deliveries if outcome == "acknowledged"
             ]
@@ -76,11 +76,13 @@ class Amqp1Transaction:
             raise Amqp1Error(Amqp1Condition.CONNECTION_FORCED, error.message) from None
         except REFUSAL_ERRORS as error:
             raise Amqp1Error(Amqp1Condition.ROLLBACK, str(Amqp1Error.from_error(error))) from None
-        outcomes = self._outcomes
-        self._outcomes = {}
+        outcomes = self._deliveries_by_outcome
+        self._deliveries_by_outcome = {}
         is_whole = not any(each.is_closed for each in acknowledged)
         for (link, outcome, is_settled), deliveries in outcomes.items():
-            link.numbers_in_transactions.difference_update(each.number for each in deliveries)
+            link.delivery_numbers_in_transactions.difference_update(
+                each.number for each in deliveries
+            )
             link.settle(deliveries, outcome)
             for each in () if is_settled or link.is_ended else deliveries:
                 link.window.send_frame(
@@ -110,10 +112,12 @@ class Amqp1Transaction:
         client, unless their link has ended.
         """
         self.messages.discard()
-        outcomes = self._outcomes
-        self._outcomes = {}
+        outcomes = self._deliveries_by_outcome
+        self._deliveries_by_outcome = {}
         for (link, _, is_settled), deliveries in outcomes.items():
-            link.numbers_in_transactions.difference_update(each.number for each in deliveries)
+            link.delivery_numbers_in_transactions.difference_update(
+                each.number for each in deliveries
+            )
             if is_settled or link.is_ended:
                 link.settle(deliveries, "requeued")
             else:
@@ -152,10 +156,10 @@ class CoordinatorLink(IncomingLink):
     ) -> None:
         super().__init__(window, handle)
         self._channel = channel
-        self._transactions = transactions
-        self._own_transactions = Amqp1OpenTransactions()
+        self._connection_transactions = transactions
+        self._link_transactions = Amqp1OpenTransactions()
 
-    async def _open_terminus(self, attach: Composite) -> dict[str, Any]:
+    async def _open_source_or_target(self, attach: Composite) -> dict[str, Any]:
         return {"target": build_composite("coordinator", capabilities=_CAPABILITIES)}
 
     async def _handle_message(self, transfer: Composite, data: bytes) -> None:
@@ -166,8 +170,11 @@ class CoordinatorLink(IncomingLink):
         if command.kind == "declare":
             state = build_composite("declared", txn_id=self._declare_transaction(command))
         elif command.kind == "discharge":
-            work = self._own_transactions[command.txn_id]
-            del self._own_transactions[command.txn_id], self._transactions[command.txn_id]
+            work = self._link_transactions[command.txn_id]
+            del (
+                self._link_transactions[command.txn_id],
+                self._connection_transactions[command.txn_id],
+            )
             try:
                 if not command.fail:
                     await work.commit()
@@ -184,16 +191,16 @@ class CoordinatorLink(IncomingLink):
             raise unsupported_error(
                 "distributed (XA) transactions are not supported; use a local one"
             )
-        if len(self._transactions) >= TRANSACTIONS_MAX:
+        if len(self._connection_transactions) >= TRANSACTIONS_MAX:
             raise limit_exceeded_error(TRANSACTIONS_MAX, "open transactions for a connection")
-        self._transactions.declared_count += 1
-        txn_id = b"%d" % self._transactions.declared_count
-        self._own_transactions[txn_id] = self._transactions[txn_id] = Amqp1Transaction(
+        self._connection_transactions.declared_count += 1
+        txn_id = b"%d" % self._connection_transactions.declared_count
+        self._link_transactions[txn_id] = self._connection_transactions[txn_id] = Amqp1Transaction(
             self.client, self._channel
         )
         return txn_id
 
     def release(self, outcome: SettleOutcome) -> None:
         super().release(outcome)
-        while self._own_transactions:
-            self._transactions.pop(self._own_transactions.popitem()[0]).roll_back()
+        while self._link_transactions:
+            self._connection_transactions.pop(self._link_transactions.popitem()[0]).roll_back()

@@ -90,7 +90,7 @@ class Amqp1ValueReader:
         self._data = data
         self.position = at
         # An array's elements may take no bytes, so a few bytes could otherwise cause much work.
-        self._elements_left = min(VALUES_MAX, len(data) + 256)
+        self._remaining_element_budget = min(VALUES_MAX, len(data) + 256)
 
     def read_value(self) -> Any:
         """Decode the next value."""
@@ -124,8 +124,8 @@ class Amqp1ValueReader:
 
     def _count_elements(self, count: int, depth: int) -> None:
         """Count decoded elements against the limits on their number and depth. Raises Amqp1Error."""
-        self._elements_left -= count
-        if self._elements_left < 0 or depth >= DEPTH_MAX:
+        self._remaining_element_budget -= count
+        if self._remaining_element_budget < 0 or depth >= DEPTH_MAX:
             why = f"more elements than bytes, more than {VALUES_MAX:,}, or over {DEPTH_MAX} levels"
             raise malformed_error(f"a value has {why}")
 
@@ -145,7 +145,7 @@ class Amqp1ValueReader:
         if code in _COMPOUND_CODES:
             return self._decode_compound(code, depth)
         content = self._data[self._skip_content(code) : self.position]
-        return content.decode() if code in STRING_CODES else _decode_simple(code, content)
+        return content.decode() if code in STRING_CODES else _decode_primitive(code, content)
 
     def _decode_compound(self, code: int, depth: int) -> Any:
         data = self._data
@@ -181,7 +181,7 @@ def _items_to_map(items: list[Any]) -> dict[Any, Any]:
     return dict(zip(keys, items[1::2], strict=True))
 
 
-def _decode_simple(code: int, content: bytes) -> Any:
+def _decode_primitive(code: int, content: bytes) -> Any:
     if code in BINARY_CODES:
         return content
     if code in _SYMBOL_CODES:
@@ -206,22 +206,22 @@ def encode(value: Any) -> bytes:
         case None:
             data = b"\x40"
         case bytes():
-            data = _with_code_and_size(0xA0, value)
+            data = _encode_variable_width(0xA0, value)
         case bool():
             data = b"\x41" if value else b"\x42"
         case str():
-            data = _with_code_and_size(
+            data = _encode_variable_width(
                 0xA3 if type(value) is Symbol else 0xA1, value.encode(errors="replace")
             )
         case list():
             data = (
-                _with_size_and_count(0xC0, len(value), b"".join(map(encode, value)))
+                _encode_compound(0xC0, len(value), b"".join(map(encode, value)))
                 if value
                 else b"\x45"
             )
         case dict():
             pairs = [encode(key) + encode(each) for key, each in value.items()]
-            data = _with_size_and_count(0xC1, 2 * len(value), b"".join(pairs))
+            data = _encode_compound(0xC1, 2 * len(value), b"".join(pairs))
         case DescribedValue(name, inner):
             is_small = isinstance(name, int) and 0 <= name < 256
             data = (bytes([0, 0x53, name]) if is_small else b"\0" + encode(name)) + encode(inner)
@@ -246,14 +246,14 @@ def array_of(kind: type, values: list[Any]) -> Array:
     else:
         code = 0xB3 if kind is Symbol else 0xB1
         parts = [len(each).to_bytes(4) + each for each in map(str.encode, values)]
-    return Array(values, _with_size_and_count(0xE0, len(values), bytes([code]) + b"".join(parts)))
+    return Array(values, _encode_compound(0xE0, len(values), bytes([code]) + b"".join(parts)))
 
 
-def _with_code_and_size(code: int, content: bytes) -> bytes:
+def _encode_variable_width(code: int, content: bytes) -> bytes:
     if len(content) < 256:
         return bytes((code, len(content))) + content
     return struct.pack(">BI", code | 0x10, len(content)) + content
 
 
-def _with_size_and_count(code: int, count: int, content: bytes) -> bytes:
-    return _with_code_and_size(code, count.to_bytes(1 if len(content) < 255 else 4) + content)
+def _encode_compound(code: int, count: int, content: bytes) -> bytes:
+    return _encode_variable_width(code, count.to_bytes(1 if len(content) < 255 else 4) + content)

@@ -51,7 +51,7 @@ class Amqp1ConnectionContext:
     work_since_yield: int = 0
     """The work that the client's frames have caused since the connection last yielded."""
 
-    async def yield_if_due(self, size: int) -> None:
+    async def yield_to_event_loop_if_due(self, size: int) -> None:
         """Count a processed message's bytes, and let other tasks run every WORK_PER_TURN bytes."""
         self.work_since_yield += WORK_PER_FRAME + size
         if self.work_since_yield >= WORK_PER_TURN:
@@ -87,14 +87,14 @@ class SessionWindow:
         self.client = client
         self._channel = channel
         self.next_incoming_id = begin.next_outgoing_id
-        self._frames_allowed = begin.incoming_window
-        self._next_outgoing_id = self._delivery_id = self._held_bytes = 0
+        self._remote_incoming_window = begin.incoming_window
+        self._next_outgoing_id = self._delivery_id = self._reserved_memory_bytes = 0
         self.waiting_bytes = 0
         """The size of the messages that wait in the session's links."""
         self._ready_senders: dict[SendingLink, None] = {}
         self.current_sender: SendingLink | None = None
         """The link whose message is partly written."""
-        self._message = b""
+        self._current_message = b""
         self._message_position = 0
         self._is_write_scheduled = False
 
@@ -121,25 +121,25 @@ class SessionWindow:
     def handle_flow(self, flow: Composite) -> None:
         """Apply the incoming window from a flow frame of the client, and resume writing."""
         under_way = (self._next_outgoing_id - (flow.next_incoming_id or 0)) & SERIAL_MASK
-        self._frames_allowed = max(0, flow.incoming_window - under_way)
-        self._write_soon()
+        self._remote_incoming_window = max(0, flow.incoming_window - under_way)
+        self._schedule_write()
 
     def schedule_sender(self, sender: SendingLink) -> None:
         """Schedule the sending of a link's waiting messages. Links take turns, one message at a time."""
         self._ready_senders[sender] = None
-        self._write_soon()
+        self._schedule_write()
 
     def remove_sender(self, sender: SendingLink) -> None:
         """Stop sending for a link that has ended, and drop the rest of any partly sent message."""
         self._ready_senders.pop(sender, None)
         if self.current_sender is sender:
             self.current_sender = None
-            self._message = b""
+            self._current_message = b""
             self._message_position = 0
             self._delivery_id = (self._delivery_id + 1) & SERIAL_MASK
-        self._update_held_bytes()
+        self._update_memory_reservation()
 
-    def _write_soon(self) -> None:
+    def _schedule_write(self) -> None:
         if self._ready_senders and not self._is_write_scheduled:
             self._is_write_scheduled = True
             asyncio.get_running_loop().call_soon(self._write_transfers)
@@ -147,9 +147,9 @@ class SessionWindow:
     def _write_transfers(self) -> None:
         self._is_write_scheduled = False
         work = 0
-        while self._ready_senders and self._frames_allowed:
+        while self._ready_senders and self._remote_incoming_window:
             if work >= WORK_PER_TURN:
-                self._write_soon()
+                self._schedule_write()
                 break
             if self.current_sender is None:
                 del self._ready_senders[sender := next(iter(self._ready_senders))]
@@ -157,20 +157,20 @@ class SessionWindow:
                     work += WORK_PER_FRAME
                     continue
                 self.current_sender = sender
-                self._message = message
+                self._current_message = message
                 self._ready_senders[sender] = None
             work += WORK_PER_FRAME + self._write_transfer(self.current_sender)
-        self._update_held_bytes()
+        self._update_memory_reservation()
 
     def _write_transfer(self, sender: SendingLink) -> int:
         has_tag = sender.tag is not None
         room = self.client.frame_bytes_max - (
             _TAGGED_HEAD_BYTES_MAX if has_tag else _TRANSFER_HEAD.size
         )
-        piece = self._message[self._message_position : self._message_position + room]
+        piece = self._current_message[self._message_position : self._message_position + room]
         self._message_position += len(piece)
         number = self._delivery_id
-        has_more = self._message_position < len(self._message)
+        has_more = self._message_position < len(self._current_message)
         if has_tag:
             frame = self.client.encode_frame(
                 self._channel, "transfer", piece, handle=sender.handle, delivery_id=number,
@@ -183,29 +183,31 @@ class SessionWindow:
                 sender.handle, 0x70, number, b"\xa0\x04", number, 0x43,
                 _TRUE if sender.is_presettled else _FALSE, _TRUE if has_more else _FALSE,
             ) + piece  # fmt: skip
-        self._frames_allowed -= 1
+        self._remote_incoming_window -= 1
         self._next_outgoing_id += 1
         self.client.output.add(frame)
         if not has_more and self.current_sender is sender:
             self.current_sender = None
-            self._message = b""
+            self._current_message = b""
             self._message_position = 0
             self._delivery_id = (number + 1) & SERIAL_MASK
             sender.on_message_sent()
         return len(piece)
 
-    def _update_held_bytes(self) -> None:
+    def _update_memory_reservation(self) -> None:
         """Reserve connection memory for the unsent messages while the client's window is closed.
 
         If they exceed the connection's memory limit, the connection is ended.
         """
-        size = 0 if self._frames_allowed else self.waiting_bytes + len(self._message)
+        size = (
+            0 if self._remote_incoming_window else self.waiting_bytes + len(self._current_message)
+        )
         try:
-            if size > self._held_bytes:
-                self.client.held_memory.reserve(size - self._held_bytes)
-            elif size < self._held_bytes:
-                self.client.held_memory.release(self._held_bytes - size)
-            self._held_bytes = size
+            if size > self._reserved_memory_bytes:
+                self.client.held_memory.reserve(size - self._reserved_memory_bytes)
+            elif size < self._reserved_memory_bytes:
+                self.client.held_memory.release(self._reserved_memory_bytes - size)
+            self._reserved_memory_bytes = size
         except MemoryExceeded:
             why = f"{size:,} bytes of messages wait for the client to open its session's window"
             self.client.end_connection(Amqp1Error(Amqp1Condition.RESOURCE_LIMIT_EXCEEDED, why))

@@ -14,7 +14,7 @@ from google.protobuf.message import Message as Protobuf
 from replication.cluster_clock import ClusterClock
 from replication.group import GroupHost
 from replication.ports import CallFailed, ComputeWorker, IncomingCall, Network, Random, UnaryHandler
-from streamlog.cluster.calls import refusal_of
+from streamlog.cluster.calls import decode_remote_error
 from streamlog.cluster.cluster import Cluster
 from streamlog.groups.groups import GroupCoordinators
 from streamlog.model.errors import Reason, StreamlogError
@@ -95,7 +95,7 @@ class KafkaRequest(Generic[MessageT]):
         try:
             data = await handler(replace(self.call, method=path), request.SerializeToString())
         except CallFailed as failed:
-            refusal = refusal_of(failed)
+            refusal = decode_remote_error(failed)
             if refusal is not None and refusal.reason is Reason.QUOTA_EXCEEDED:
                 self.pause_ms = refusal.retry_after_ms or 0
             raise refusal or failed from None

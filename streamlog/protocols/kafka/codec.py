@@ -103,7 +103,7 @@ def encode(message: Message, version: int, header: bytes = b"") -> bytes:
     return b"".join(parts)
 
 
-def encode_item(item: object, message: type[Message], version: int) -> bytes:
+def encode_array_element(item: object, message: type[Message], version: int) -> bytes:
     """Encode one element of an array field ahead of time, for a message of the class `message`.
 
     The returned bytes may be put into that array in place of the element.
@@ -140,10 +140,10 @@ class KafkaMessageReader:
         start = self.position
         self.position = self.position + size
         if self.position > len(self.data):
-            raise self.truncated_error(size)
+            raise self.truncated_data_error(size)
         return self.data[start : self.position]
 
-    def truncated_error(self, size: int) -> Malformed:
+    def truncated_data_error(self, size: int) -> Malformed:
         """Return the error for a value of `size` bytes that runs past the end of the data.
 
         `position` must already have been advanced past that value.
@@ -159,7 +159,7 @@ class KafkaMessageReader:
             try:
                 byte = self.data[self.position - 1]
             except IndexError:
-                raise self.truncated_error(1) from None
+                raise self.truncated_data_error(1) from None
             value |= (byte & 0x7F) << shift
             if byte < 0x80:
                 return value
@@ -289,7 +289,7 @@ def _structure_reader(
             at = reader.position
             reader.position = at + form.size
             if reader.position > len(data):
-                raise reader.truncated_error(form.size)
+                raise reader.truncated_data_error(form.size)
             for index, number in enumerate(form.unpack_from(data, at)):
                 setattr(value, names[index], number)
         if flexible:

@@ -113,24 +113,24 @@ class KafkaServerConnection:
     ) -> None:
         self.call = stream.call
         self.session = session
-        self._redirects = ReaderRedirects()
+        self._follower_redirects = ReaderRedirects()
         self._share_consumer = ShareConsumer()
         self._stream = stream
         self._handshake = handshake
-        self._shared = shared
-        self._reset_audit = OffsetResetAudit(session.audit_change, shared.clock)
+        self._node_state = shared
+        self._offset_reset_audit = OffsetResetAudit(session.audit_change, shared.clock)
         self._frames = LookAheadReader(stream, shared.clock, shared.read_ahead_bytes)
         self._throttle: KafkaThrottle | None = None
-        self._open_bytes_max = shared.settings.current.connection_inflight_bytes
+        self._inflight_bytes_max = shared.settings.current.connection_inflight_bytes
         self._produce_requests = OpenRequests[_OpenRequest](self, shared.clock)
-        self._elements_since_yield = 0
+        self._decoded_elements_since_yield = 0
         self._opened_ms = self._last_active_ms = shared.clock.monotonic_ms()
-        self._is_handling = False
+        self._is_handling_request = False
         self._user = ""
         """The user whose share of the node's limits this connection counts against."""
-        self._held_since_ms: dict[ByteBudget, float] = {}
+        self._budget_held_since_ms: dict[ByteBudget, float] = {}
         self._close_reason: BaseException | None = None
-        self._run_interrupter = asyncio.timeout(None)
+        self._cancel_scope = asyncio.timeout(None)
         """A timeout that `close` expires, to interrupt `run` wherever it is waiting."""
 
     async def run(self) -> str:
@@ -139,11 +139,11 @@ class KafkaServerConnection:
         The reason is empty if the client closed it or it was idle.
         """
         try:
-            async with self._run_interrupter:
+            async with self._cancel_scope:
                 while (start := await self._frames.next_frame()) is not None:
                     await self._serve_request(start[0], self._handshake.api_key_of(start[1]))
                     if not self._user and self.session.user:
-                        self._count_against_user(self.session.user)
+                        self._enforce_user_connection_limit(self.session.user)
         except Exception as error:
             self._close_reason = self._close_reason or error
         finally:
@@ -162,7 +162,7 @@ class KafkaServerConnection:
         """Close the connection because of `why`. If it is already closing, the earlier reason stays."""
         if self._close_reason is None:
             self._close_reason = why
-            self._run_interrupter.reschedule(asyncio.get_running_loop().time())
+            self._cancel_scope.reschedule(asyncio.get_running_loop().time())
 
     @property
     def must_log_in(self) -> bool:
@@ -178,42 +178,42 @@ class KafkaServerConnection:
 
         Memory is scarce while other connections are waiting for the same budget of the node.
         """
-        if now_ms - self._last_active_ms > IDLE_TIMEOUT_MS and not self._is_handling:
+        if now_ms - self._last_active_ms > IDLE_TIMEOUT_MS and not self._is_handling_request:
             self.close(CloseConnection())
-        for budget, since_ms in self._held_since_ms.items():
+        for budget, since_ms in self._budget_held_since_ms.items():
             if now_ms - since_ms > BUDGET_HOLD_MS_MAX and budget.has_waiters:
                 self.close(
                     CloseConnection(f"it held memory that others need for {BUDGET_HOLD_MS_MAX} ms")
                 )
 
-    def _count_against_user(self, user: str) -> None:
+    def _enforce_user_connection_limit(self, user: str) -> None:
         self._user = user
         if not self._stream.claim(user):
             raise CloseConnection(f"{user} has used up its share of open.connections")
 
     async def _serve_request(self, size: int, key: int) -> None:
         """Read and handle one request, and return when the next one may be read."""
-        admitted = await self._admit_request(size, key)
+        admitted = await self._check_request_before_reading(size, key)
         api = admitted.api
         usage = admitted.rule.quota_kind
         throttle = admitted.throttle
-        requests = self._shared.request_budget
+        requests = self._node_state.request_budget
         is_produce = usage is QuotaKind.PRODUCE
         if is_produce:
             if throttle is not None:
-                self._is_handling = True
+                self._is_handling_request = True
                 admitted.quota_error = await throttle.admit_produce(size)
-                self._is_handling = False
-            cost = max(size, self._open_bytes_max // OPEN_REQUESTS_MAX)
+                self._is_handling_request = False
+            cost = max(size, self._inflight_bytes_max // OPEN_REQUESTS_MAX)
         # Any request but Produce runs alone, and so does one that exceeds the limit.
-        allowed_bytes = max(self._open_bytes_max - cost, 0) if is_produce else 0
+        allowed_bytes = max(self._inflight_bytes_max - cost, 0) if is_produce else 0
         while self._produce_requests.size_bytes > allowed_bytes:
-            await self._produce_requests.request_answered.wait()
+            await self._produce_requests.answered_wakeup.wait()
         if usage is QuotaKind.FETCH:
-            await self._shared.response_budget.take(0, self._user)
+            await self._node_state.response_budget.take(0, self._user)
         if size > SMALL_FRAME_BYTES:
             await requests.take(size, self._user)
-            self._held_since_ms[requests] = self._shared.clock.monotonic_ms()
+            self._budget_held_since_ms[requests] = self._node_state.clock.monotonic_ms()
         try:
             try:
                 frame = self._handshake.decode_frame(api, await self._frames.receive())
@@ -222,16 +222,16 @@ class KafkaServerConnection:
             if is_produce:
                 response = await self._run_handler(admitted, frame)
             else:
-                self._is_handling = True
+                self._is_handling_request = True
                 if throttle is not None:
                     has_turn = await throttle.admit(usage, frame.body)
                     rate = throttle.quotas.rate(QuotaKind.FETCH)
                     admitted.record_bytes_max = (rate or None) if has_turn else 0
                 response = await self._run_handler(admitted, frame)
-                self._is_handling = False
+                self._is_handling_request = False
         finally:
             if size > SMALL_FRAME_BYTES:
-                del self._held_since_ms[requests]
+                del self._budget_held_since_ms[requests]
                 requests.give_back(size, self._user)
         if is_produce:
             deferred = (
@@ -239,10 +239,10 @@ class KafkaServerConnection:
             )
             cost += frame.element_count * ELEMENT_BYTES
             self._produce_requests.add((admitted, frame), deferred, cost)
-            self._elements_since_yield += 1 + frame.element_count
-            if self._elements_since_yield < ELEMENTS_PER_TURN:
+            self._decoded_elements_since_yield += 1 + frame.element_count
+            if self._decoded_elements_since_yield < ELEMENTS_PER_TURN:
                 return
-            self._elements_since_yield = 0
+            self._decoded_elements_since_yield = 0
         else:
             assert not isinstance(response, DeferredResponse)
             answer = _encode_response(admitted, frame, response)
@@ -254,7 +254,7 @@ class KafkaServerConnection:
                 raise CloseConnection(self._handshake.close_reason)
         await asyncio.sleep(0)  # Frames that have arrived already must not keep others waiting.
 
-    async def _admit_request(self, size: int, key: int) -> _AdmittedRequest:
+    async def _check_request_before_reading(self, size: int, key: int) -> _AdmittedRequest:
         """Check a request's API, size and login before its frame is read. Raises CloseConnection."""
         if other := _OTHER_PROTOCOLS.get(size >> 16):
             raise CloseConnection(f"the client speaks {other}, and this listener does not")
@@ -266,7 +266,7 @@ class KafkaServerConnection:
             if self._handshake.mechanism:
                 raise CloseConnection(f"{api.name} in the middle of a login")
             await self.session.authenticate_if_needed(f"/{SERVICE}/{api.name}")
-            size_max += self._shared.settings.current.message_bytes
+            size_max += self._node_state.settings.current.message_bytes
         if size > size_max:
             setting = " (message.bytes)" if size_max > SMALL_FRAME_BYTES else ""
             raise CloseConnection(
@@ -275,11 +275,15 @@ class KafkaServerConnection:
         if rule.callers is AllowedCallers.ANYBODY or not self.session.has_quota:
             return _AdmittedRequest(api, rule, None)
         if self._throttle is None:
-            keys = {key for key, each in self._handshake.apis.items() if _is_keep_alive_api(each)}
+            keys = {
+                key
+                for key, each in self._handshake.apis.items()
+                if _is_heartbeat_or_lease_api(each)
+            }
             self._throttle = KafkaThrottle(
-                self.session.quotas(), self._frames, keys, self._shared.clock
+                self.session.quotas(), self._frames, keys, self._node_state.clock
             )
-        if _is_keep_alive_api(api):
+        if _is_heartbeat_or_lease_api(api):
             self._throttle.has_seen_keep_alive = True
             return _AdmittedRequest(api, rule, None)
         return _AdmittedRequest(api, rule, self._throttle)
@@ -298,15 +302,15 @@ class KafkaServerConnection:
             frame.version,
             call,
             self._handshake.client_software,
-            self._redirects,
+            self._follower_redirects,
             self._share_consumer,
-            self._reset_audit,
-            self._shared.native_methods,
+            self._offset_reset_audit,
+            self._node_state.native_methods,
             admitted.quota_error,
             admitted.record_bytes_max,
             self._opened_ms,
         )
-        counted = self._shared.count_call(call.method[1:])
+        counted = self._node_state.count_call(call.method[1:])
         response: Message | DeferredResponse | None = None
         refusal: StreamlogError | None = None
         try:
@@ -330,7 +334,9 @@ class KafkaServerConnection:
 
     # The steps of an answer. `OpenRequests` calls them for Produce.
 
-    def encode_deferred(self, request: _OpenRequest, deferred: DeferredResponse) -> bytes | None:
+    def encode_deferred_response(
+        self, request: _OpenRequest, deferred: DeferredResponse
+    ) -> bytes | None:
         """Encode a Produce response with its results so far. Raises CloseConnection.
 
         Return None if the client expects no response.
@@ -340,28 +346,28 @@ class KafkaServerConnection:
     def try_send(self, answer: bytes | None) -> bool:
         """Send an encoded response if that is possible without waiting. Return whether it was sent."""
         self._check_open()
-        self._last_active_ms = self._shared.clock.monotonic_ms()
+        self._last_active_ms = self._node_state.clock.monotonic_ms()
         return answer is None or (
             len(answer) <= SMALL_FRAME_BYTES and self._stream.try_send(answer)
         )
 
     async def send(self, answer: bytes | None) -> None:
         """Send an encoded response, and wait until the client has room for more."""
-        self._last_active_ms = self._shared.clock.monotonic_ms()
+        self._last_active_ms = self._node_state.clock.monotonic_ms()
         if answer is None:
             return
         self._check_open()
         if len(answer) <= SMALL_FRAME_BYTES:
             await self._stream.send(answer)
             return
-        answers = self._shared.response_budget
+        answers = self._node_state.response_budget
         user = self._user
         answers.overdraw(len(answer), user)
-        self._held_since_ms[answers] = self._last_active_ms
+        self._budget_held_since_ms[answers] = self._last_active_ms
         try:
             await self._stream.send(answer)
         finally:
-            del self._held_since_ms[answers]
+            del self._budget_held_since_ms[answers]
             answers.give_back(len(answer), user)
 
     def on_request_ended(self, request: _OpenRequest) -> None:
@@ -387,7 +393,7 @@ class _CompletedResponse(DeferredResponse):
         return self._response
 
 
-def _is_keep_alive_api(api: AnyApi) -> bool:
+def _is_heartbeat_or_lease_api(api: AnyApi) -> bool:
     return f"/{SERVICE}/{api.name}" in KEEP_ALIVE_METHODS
 
 
@@ -407,6 +413,6 @@ def _apply_quota(
         partitions = (each for topic in response.responses for each in topic.partitions)
         if size_bytes := sum(len(each.records or b"") for each in partitions):
             throttle.charge(usage, size_bytes)
-    pause_ms = max(throttle.start_pause(usage), least_pause_ms)
+    pause_ms = max(throttle.start_throttle_time(usage), least_pause_ms)
     if hasattr(response, "throttle_time_ms"):
         response.throttle_time_ms = pause_ms

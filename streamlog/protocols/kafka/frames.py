@@ -46,7 +46,7 @@ class KafkaRequestFrame:
         """
         reader = KafkaMessageReader(data, _HEADER.size)
         if len(data) < _HEADER.size:
-            raise reader.truncated_error(_HEADER.size)
+            raise reader.truncated_data_error(_HEADER.size)
         _, version, correlation_id, size = _HEADER.unpack_from(data)
         client_id = reader.read_bytes(max(size, 0))[:CLIENT_ID_BYTES_MAX].decode(errors="replace")
         if version not in kind.VERSIONS:

@@ -71,14 +71,14 @@ class KafkaHandshake:
         self._cluster_version = cluster_version
         self._count_refusal = count_refusal
         self._session = session
-        self._logins = logins
+        self._login_service = logins
         self._clock = clock
         self._offered_mechanisms = [
             *scram.MECHANISMS,
             OAUTHBEARER,
             *([PLAIN] if takes_passwords else []),
         ]
-        self._challenge: ScramChallenge | None = None
+        self._scram_challenge: ScramChallenge | None = None
         own: list[AnyApi] = [
             KafkaApi(ApiVersionsRequest, self._handle_api_versions),
             KafkaApi(SaslHandshakeRequest, self._handle_sasl_handshake),
@@ -90,18 +90,18 @@ class KafkaHandshake:
         """The SASL mechanism of the login in progress, or an empty string."""
         self.close_reason = ""
         """If set, the reason to close the connection after the current response."""
-        self._bare_client_id: str | None = None
+        self._sasl_v0_client_id: str | None = None
         """The client id of SaslHandshake version 0, during its login. The bare tokens carry no id."""
 
     def api_key_of(self, first_bytes: int) -> int:
         """Return the API key of the next frame, given the frame's first two bytes."""
-        return first_bytes if self._bare_client_id is None else SaslAuthenticateRequest.KEY
+        return first_bytes if self._sasl_v0_client_id is None else SaslAuthenticateRequest.KEY
 
     def decode_frame(self, api: AnyApi, data: bytes) -> KafkaRequestFrame:
         """Decode the next frame. Raises Malformed."""
-        if self._bare_client_id is None:
+        if self._sasl_v0_client_id is None:
             return KafkaRequestFrame.decode(api.request_type, data)
-        return BareSaslTokenFrame(0, 0, self._bare_client_id, SaslAuthenticateRequest(data), 0)
+        return BareSaslTokenFrame(0, 0, self._sasl_v0_client_id, SaslAuthenticateRequest(data), 0)
 
     async def _handle_api_versions(
         self, request: KafkaRequest[ApiVersionsRequest]
@@ -136,7 +136,7 @@ class KafkaHandshake:
             )
             self.close_reason += ": it needs TLS, or loopback.passwords" if wanted == PLAIN else ""
         self.mechanism = wanted
-        self._bare_client_id = request.call.client_id if request.version == 0 else None
+        self._sasl_v0_client_id = request.call.client_id if request.version == 0 else None
         return SaslHandshakeResponse(code, self._offered_mechanisms)
 
     async def _handle_sasl_authenticate(
@@ -148,10 +148,12 @@ class KafkaHandshake:
             self.close_reason = "SaslHandshake must come before SaslAuthenticate"
             return SaslAuthenticateResponse(ErrorCode.ILLEGAL_SASL_STATE, self.close_reason)
         try:
-            if self.mechanism in scram.MECHANISMS and self._challenge is None:
-                self._challenge = self._logins.start_scram(call, self.mechanism, message)
-                return SaslAuthenticateResponse(auth_bytes=self._challenge.message)
-            async with self._logins.wait_for_slot(call):
+            if self.mechanism in scram.MECHANISMS and self._scram_challenge is None:
+                self._scram_challenge = self._login_service.start_scram(
+                    call, self.mechanism, message
+                )
+                return SaslAuthenticateResponse(auth_bytes=self._scram_challenge.message)
+            async with self._login_service.wait_for_slot(call):
                 identity, final = await self._verify_credentials(call, message)
             self._session.record_login(call, identity)
         except StreamlogError as error:
@@ -161,8 +163,8 @@ class KafkaHandshake:
             self.close_reason = error.message
             return SaslAuthenticateResponse(ErrorCode.SASL_AUTHENTICATION_FAILED, self.close_reason)
         self.mechanism = ""
-        self._challenge = None
-        self._bare_client_id = None
+        self._scram_challenge = None
+        self._sasl_v0_client_id = None
         response = SaslAuthenticateResponse(auth_bytes=final)
         if isinstance(claims := identity.credential, JwtClaims):
             left_ms = claims.expires_at_ms - self._clock.wall_ms()
@@ -173,15 +175,17 @@ class KafkaHandshake:
         self, call: IncomingCall, message: bytes
     ) -> tuple[AuthenticatedUser, bytes]:
         """Check the client's credentials. Return its identity and the node's final SASL message."""
-        if self._challenge is not None:
-            return await self._logins.finish_scram(call, self._challenge, message)
+        if self._scram_challenge is not None:
+            return await self._login_service.finish_scram(call, self._scram_challenge, message)
         parts = _SASL_MESSAGE_PATTERNS[self.mechanism].fullmatch(message.decode(errors="replace"))
         if parts is None:
             why = f"the message is not one of {self.mechanism}, or asks to act as another user"
             raise StreamlogError(Reason.AUTHENTICATION_FAILED, why)
         if self.mechanism == PLAIN and not parts["secret"].startswith(API_KEY_PREFIX):
-            return await self._logins.log_in_by_password(call, parts["user"], parts["secret"]), b""
-        return await self._logins.log_in_by_token(call, parts["secret"]), b""
+            return await self._login_service.log_in_by_password(
+                call, parts["user"], parts["secret"]
+            ), b""
+        return await self._login_service.log_in_by_token(call, parts["secret"]), b""
 
 
 def _to_api_version(api: AnyApi) -> ApiVersion:

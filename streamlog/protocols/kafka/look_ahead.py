@@ -32,7 +32,7 @@ class LookAheadReader:
         """
         self._stream = stream
         self._clock = clock
-        self._bytes_by_user = bytes_by_user
+        self._buffered_bytes_by_user = bytes_by_user
         self._frames: deque[tuple[bytes, float]] = deque()
         """The frames that were read ahead, each with the time when it arrived."""
         self._user = ""
@@ -85,7 +85,7 @@ class LookAheadReader:
             cost = start[0] + FRAME_OVERHEAD_BYTES
             if (
                 self._buffered_bytes + cost > CONNECTION_BYTES_MAX
-                or self._bytes_by_user[user] + cost > USER_BYTES_MAX
+                or self._buffered_bytes_by_user[user] + cost > USER_BYTES_MAX
             ):
                 return False
             self._add_buffered_bytes(cost)
@@ -104,6 +104,6 @@ class LookAheadReader:
 
     def _add_buffered_bytes(self, size_bytes: int) -> None:
         self._buffered_bytes += size_bytes
-        self._bytes_by_user[self._user] += size_bytes
-        if not self._bytes_by_user[self._user]:
-            del self._bytes_by_user[self._user]
+        self._buffered_bytes_by_user[self._user] += size_bytes
+        if not self._buffered_bytes_by_user[self._user]:
+            del self._buffered_bytes_by_user[self._user]

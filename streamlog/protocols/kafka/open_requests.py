@@ -27,7 +27,9 @@ RequestT_contra = TypeVar("RequestT_contra", contravariant=True)
 class ResponseSender(Protocol[RequestT_contra]):
     """The methods of a connection that `OpenRequests` uses to answer a request."""
 
-    def encode_deferred(self, request: RequestT_contra, deferred: DeferredResponse) -> bytes | None:
+    def encode_deferred_response(
+        self, request: RequestT_contra, deferred: DeferredResponse
+    ) -> bytes | None:
         """Encode a Produce response with its results so far, or return None if none is expected."""
         ...
 
@@ -57,13 +59,13 @@ class OpenRequests(Generic[RequestT]):
         self._requests: deque[tuple[RequestT, DeferredResponse, float, int]] = deque()
         """Each request with its response, its deadline and its size, oldest first."""
         self._tasks = TaskOwner(connection.close, handles_defects=True)
-        self._is_blocked = False
+        self._is_sending_blocked = False
         """Whether a task is sending the oldest request's answer, or no more answers may be sent."""
         self._timer: asyncio.TimerHandle | None = None
         self._timer_deadline_ms = math.inf
         self.size_bytes = 0
         """The memory that the requests hold. It is 0 only if no request is open."""
-        self.request_answered = Wakeup()
+        self.answered_wakeup = Wakeup()
         """Wakes the connection's task when a request was answered."""
 
     def add(self, request: RequestT, deferred: DeferredResponse, size_bytes: int) -> None:
@@ -82,11 +84,11 @@ class OpenRequests(Generic[RequestT]):
 
         Their batches may still be committed.
         """
-        self._is_blocked = True
+        self._is_sending_blocked = True
         if self._timer is not None:
             self._timer.cancel()
         while self._requests:
-            self._release_oldest()
+            self._remove_oldest_request()
         await self._tasks.stop()
 
     def _answer_due_requests(self) -> None:
@@ -94,32 +96,34 @@ class OpenRequests(Generic[RequestT]):
         requests = self._requests
         connection = self._connection
         try:
-            while requests and not self._is_blocked:
+            while requests and not self._is_sending_blocked:
                 request, deferred, deadline_ms, _ = requests[0]
                 if not deferred.is_complete and (left_ms := deadline_ms - self._now_ms()) > 0:
                     if deadline_ms < self._timer_deadline_ms:
                         self._set_timer(deadline_ms, left_ms)
                     return
-                answer = connection.encode_deferred(request, deferred)
+                answer = connection.encode_deferred_response(request, deferred)
                 if not connection.try_send(answer):
-                    self._is_blocked = True
-                    self._tasks.start(self._send_oldest(answer), "Produce")
+                    self._is_sending_blocked = True
+                    self._tasks.start(self._send_oldest_response(answer), "Produce")
                     return
-                self._release_oldest()
+                self._remove_oldest_request()
         except Exception as error:  # It concerns this connection, and not the caller.
-            self._is_blocked = True  # Otherwise the next answer would take this one's position.
+            self._is_sending_blocked = (
+                True  # Otherwise the next answer would take this one's position.
+            )
             connection.close(error)
 
-    def _release_oldest(self) -> None:
+    def _remove_oldest_request(self) -> None:
         request, _, _, size_bytes = self._requests.popleft()
         self.size_bytes -= size_bytes
         self._connection.on_request_ended(request)
-        self.request_answered.notify()
+        self.answered_wakeup.notify()
 
-    async def _send_oldest(self, answer: bytes | None) -> None:
+    async def _send_oldest_response(self, answer: bytes | None) -> None:
         await self._connection.send(answer)
-        self._release_oldest()
-        self._is_blocked = False
+        self._remove_oldest_request()
+        self._is_sending_blocked = False
         self._answer_due_requests()
 
     def _set_timer(self, deadline_ms: float, left_ms: float) -> None:

@@ -40,7 +40,7 @@ class KafkaService:
         counted: Callable[..., CountedCall],
     ) -> None:
         """Create the service. `counted` records each connection and request in the call metrics."""
-        self._access = access
+        self._access_control = access
         self._count_call = counted
         self._view = parts.cluster.view
         share_groups = ShareGroupAdmin(parts)
@@ -62,26 +62,28 @@ class KafkaService:
         settings = parts.settings
         requests = ByteBudget(settings.current.node_inflight_bytes)
         answers = ByteBudget(UNREAD_RESPONSE_BYTES_MAX)
-        self._shared = KafkaNodeState(settings, parts.clock, methods, counted, requests, answers)
-        self._connections = ConnectionTracker(settings, parts.clock, access.logins.is_queued)
+        self._node_state = KafkaNodeState(
+            settings, parts.clock, methods, counted, requests, answers
+        )
+        self._connections = ConnectionTracker(settings, parts.clock, access.logins.is_login_queued)
         settings.on_change(lambda now: requests.set_limit(now.node_inflight_bytes))
-        parts.cluster.view.on_policy_changed(self._connections.close_revoked)
+        parts.cluster.view.on_policy_changed(self._connections.close_revoked_connections)
 
     def service(self) -> Service:
         """Return the `Service` to register with the node's Kafka listeners, one stream per connection."""
         return Service(SERVICE, {}, {METHOD: self._serve_connection})
 
-    async def run_sweeps(self) -> None:
+    async def check_timeouts_periodically(self) -> None:
         """Periodically close connections that have exceeded a timeout. This runs until cancelled."""
-        await self._connections.run_sweeps(SWEEP_INTERVAL_MS)
+        await self._connections.check_timeouts_periodically(SWEEP_INTERVAL_MS)
 
     def _cluster_version(self) -> int:
         return 0 if self._view.state is None else self._view.state.cluster_version
 
     async def _serve_connection(self, stream: ServerStream) -> None:
         call = stream.call
-        access = self._access
-        shared = self._shared
+        access = self._access_control
+        shared = self._node_state
         session = access.create_session(call)
         handshake = KafkaHandshake(
             self._apis,

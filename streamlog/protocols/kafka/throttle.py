@@ -64,11 +64,11 @@ class KafkaThrottle:
     ) -> None:
         self.quotas = quotas
         self._frames = frames
-        self._keep_alive_keys = keep_alive_keys
+        self._keep_alive_api_keys = keep_alive_keys
         self._now_ms = clock.monotonic_ms
-        self._line_positions: dict[QuotaKind, QuotaLinePosition] = {}
+        self._position_by_quota: dict[QuotaKind, QuotaLinePosition] = {}
         self._paused_until_ms = 0.0
-        self._refusing_until_ms = 0.0
+        self._reject_produce_until_ms = 0.0
         self.has_seen_keep_alive = False
         """Whether the connection has carried a request that keeps a member or a lease alive."""
 
@@ -79,25 +79,25 @@ class KafkaThrottle:
         client disconnects meanwhile, because it will send the records again.
         """
         if self._frames.idle_ms >= QUIET_MS:
-            self._refusing_until_ms = 0
+            self._reject_produce_until_ms = 0
         # The requests behind a refused one are refused too, so that its retry is stored first.
-        if self._now_ms() < self._refusing_until_ms:
-            return self.quotas.exceeded_error(self._longest_wait(QuotaKind.PRODUCE)[1])
-        if self._longest_wait(QuotaKind.PRODUCE)[0]:
+        if self._now_ms() < self._reject_produce_until_ms:
+            return self.quotas.exceeded_error(self._longest_quota_wait(QuotaKind.PRODUCE)[1])
+        if self._longest_quota_wait(QuotaKind.PRODUCE)[0]:
             _, start = await self._frames.peek(PRODUCE_START_BYTES) or (0, b"")
             acks, timeout_ms = peek_acks_and_timeout(start)
             if not acks:
-                await self._wait_for_turn_without_acks()
+                await self._wait_for_quota_with_acks_zero()
             else:
                 patience_ms = min(max(timeout_ms, 0) / 2 or math.inf, PRODUCE_WAIT_MS_MAX)
-                await self._wait_for_turn(
+                await self._wait_for_quota(
                     QuotaKind.PRODUCE, self._frames.next_frame_arrived_ms + patience_ms
                 )
                 if self._frames.is_closed:
                     raise CloseConnection
-                wait_ms, usage = self._longest_wait(QuotaKind.PRODUCE)
+                wait_ms, usage = self._longest_quota_wait(QuotaKind.PRODUCE)
                 if wait_ms > EARLY_SERVICE_MS_MAX:
-                    self._refusing_until_ms = self._now_ms() + EARLY_SERVICE_MS_MAX
+                    self._reject_produce_until_ms = self._now_ms() + EARLY_SERVICE_MS_MAX
                     return self.quotas.exceeded_error(usage)
         self.charge(QuotaKind.CALL, 1)
         self.charge(QuotaKind.PRODUCE, size_bytes)
@@ -108,11 +108,11 @@ class KafkaThrottle:
 
         The delay is at most SHORT_PAUSE_MS. Return whether the user's quotas allow the request now.
         """
-        if not _settles_leases(body):
-            await self._wait_for_turn(
+        if not _acknowledges_or_releases_records(body):
+            await self._wait_for_quota(
                 usage, min(self._paused_until_ms, self._now_ms() + SHORT_PAUSE_MS)
             )
-        if self._longest_wait(usage)[0]:
+        if self._longest_quota_wait(usage)[0]:
             return False
         self.charge(QuotaKind.CALL, 1)
         return True
@@ -123,46 +123,53 @@ class KafkaThrottle:
         This connection's next request then waits for everything that the user was charged until now.
         """
         self.quotas.charge(usage, amount)
-        self._line_positions[usage] = self.quotas.end_of_line(usage)
+        self._position_by_quota[usage] = self.quotas.position_at_end_of_line(usage)
 
-    def start_pause(self, usage: QuotaKind) -> int:
+    def start_throttle_time(self, usage: QuotaKind) -> int:
         """Return the `throttle_time_ms` for a response that is about to be sent, and record the pause."""
-        wait_ms, cause = self._longest_wait(usage)
+        wait_ms, cause = self._longest_quota_wait(usage)
         is_producer = usage is QuotaKind.PRODUCE and not self.has_seen_keep_alive
         pause_ms = min(wait_ms, PAUSE_MS_MAX if is_producer else SHORT_PAUSE_MS)
         now_ms = self._now_ms()
         if (added_ms := now_ms + pause_ms - max(now_ms, self._paused_until_ms)) > 0:
-            self.quotas.count_pause(cause, round(added_ms))
+            self.quotas.record_throttle_time(cause, round(added_ms))
             self._paused_until_ms = now_ms + pause_ms
         return pause_ms
 
-    def _longest_wait(self, usage: QuotaKind) -> tuple[int, QuotaKind]:
+    def _longest_quota_wait(self, usage: QuotaKind) -> tuple[int, QuotaKind]:
         """Return how many milliseconds a request must wait for the user's quotas, and for which quota.
 
         Both the quota `usage` and the quota on calls apply.
         """
-        waits = [(self._line_position(each).wait_ms(), each) for each in (usage, QuotaKind.CALL)]
+        waits = [
+            (self._position_in_quota_line(each).wait_ms(), each) for each in (usage, QuotaKind.CALL)
+        ]
         return max(waits, key=lambda wait: wait[0])
 
-    def _line_position(self, usage: QuotaKind) -> QuotaLinePosition:
-        if usage not in self._line_positions:
-            self._line_positions[usage] = self.quotas.end_of_line(usage)
-        return self._line_positions[usage]
+    def _position_in_quota_line(self, usage: QuotaKind) -> QuotaLinePosition:
+        if usage not in self._position_by_quota:
+            self._position_by_quota[usage] = self.quotas.position_at_end_of_line(usage)
+        return self._position_by_quota[usage]
 
-    async def _wait_for_turn_without_acks(self) -> None:
-        await self._wait_for_turn(QuotaKind.PRODUCE, math.inf)
-        while self._line_position(QuotaKind.PRODUCE).debt_ahead() > UNACKNOWLEDGED_DEBT_BYTES_MAX:
+    async def _wait_for_quota_with_acks_zero(self) -> None:
+        await self._wait_for_quota(QuotaKind.PRODUCE, math.inf)
+        while (
+            self._position_in_quota_line(QuotaKind.PRODUCE).excess_usage_ahead()
+            > UNACKNOWLEDGED_DEBT_BYTES_MAX
+        ):
             await asyncio.sleep(QUOTA_RECHECK_MS / 1_000)
 
-    async def _wait_for_turn(self, usage: QuotaKind, until_ms: float) -> None:
+    async def _wait_for_quota(self, usage: QuotaKind, until_ms: float) -> None:
         """Wait until the user's quotas allow this connection's next request, but only until `until_ms`.
 
         The wait also ends if it could delay a heartbeat behind the request, or the client disconnects.
         """
-        while (wait_ms := min(self._longest_wait(usage)[0], until_ms - self._now_ms())) > 0:
+        while (wait_ms := min(self._longest_quota_wait(usage)[0], until_ms - self._now_ms())) > 0:
             with suppress(TimeoutError):
                 async with asyncio.timeout(max(1, min(wait_ms, QUOTA_RECHECK_MS)) / 1_000):
-                    if await self._frames.read_ahead_until(self._keep_alive_keys, self.quotas.user):
+                    if await self._frames.read_ahead_until(
+                        self._keep_alive_api_keys, self.quotas.user
+                    ):
                         self.has_seen_keep_alive = True
                     # Behind a member's frames that do not fit, there may be a heartbeat.
                     if self.has_seen_keep_alive or self._frames.is_closed:
@@ -170,7 +177,7 @@ class KafkaThrottle:
                     await asyncio.Event().wait()
 
 
-def _settles_leases(body: Message) -> bool:
+def _acknowledges_or_releases_records(body: Message) -> bool:
     return isinstance(body, ShareFetchRequest) and (
         body.share_session_epoch == CLOSE_EPOCH
         or any(each.acknowledgement_batches for topic in body.topics for each in topic.partitions)

@@ -51,25 +51,29 @@ class BaseMessagingConnection(ABC, Generic[RefusalT]):
     def __init__(self, protocol: str, stream: ByteStream, resources: MessagingResources) -> None:
         self.call = stream.call
         self.must_log_in = True
-        self.metric_method = f"{protocol}/Connection"
-        self.create_successor: Callable[[ByteStream], BaseMessagingConnection[Any]] | None = None
+        self.metrics_method_label = f"{protocol}/Connection"
+        self.create_next_protocol_connection: (
+            Callable[[ByteStream], BaseMessagingConnection[Any]] | None
+        ) = None
         """Creates the connection that takes over if the client speaks another protocol."""
         self._stream = stream
         self._resources = resources
         self._login = MessagingLogin(
             protocol, resources.access, resources.settings.current, stream.call
         )
-        self._output = ConnectionOutput(stream, resources.output_scheduler, self._on_output_changed)
+        self._output = ConnectionOutput(
+            stream, resources.output_scheduler, self._on_output_backlog_changed
+        )
         self._session: MessagingSession | None = None
         self._close_reason: RefusalT | HangUp | None = None
-        self._run_interrupter: asyncio.Timeout | None = None
+        self._cancel_scope: asyncio.Timeout | None = None
         """A timeout that `end` expires, to interrupt `run` wherever it is waiting."""
-        self._is_reading = self._should_linger = False
-        self._received_bytes = -1  # The client's silence begins at the first sweep.
-        self._written_bytes = self._unread_bytes = 0
+        self._is_waiting_for_input = self._should_drain_before_close = False
+        self._received_bytes_at_last_check = -1  # The client's silence begins at the first sweep.
+        self._written_bytes_at_last_check = self._unread_output_bytes = 0
         self._last_received_ms = self._last_written_ms = 0.0
         """The times of the sweeps that last saw the received and the written bytes change."""
-        self._behind_since_ms: float | None = None
+        self._output_full_since_ms: float | None = None
 
     # An adapter implements these methods.
 
@@ -90,7 +94,7 @@ class BaseMessagingConnection(ABC, Generic[RefusalT]):
         """Send the client the reason why the node closes the connection."""
 
     @abstractmethod
-    def _release_adapter_state(self) -> None:
+    def _release_protocol_state(self) -> None:
         """Release the protocol-specific state, such as channels or links, when the connection ends.
 
         Nothing more can be sent by then. The messaging session is closed afterwards.
@@ -135,7 +139,7 @@ class BaseMessagingConnection(ABC, Generic[RefusalT]):
         if self.must_log_in and (user := self._login.session.user) and not self._stream.claim(user):
             raise TooManyConnections(user)
         self.must_log_in = False
-        call = self._login.session_call(details["name"])
+        call = self._login.call_with_user_permissions(details["name"])
         self._session = await self._resources.sessions.open_session(
             call, vhost, details, self.close
         )
@@ -147,10 +151,10 @@ class BaseMessagingConnection(ABC, Generic[RefusalT]):
         Heartbeat timeouts count only the time spent in this method, so a busy node does not blame the
         client.
         """
-        self._is_reading = True
+        self._is_waiting_for_input = True
         is_filled = await self._stream.fill(size)
-        self._is_reading = False
-        self._received_bytes = -1
+        self._is_waiting_for_input = False
+        self._received_bytes_at_last_check = -1
         return is_filled
 
     async def _wait_for_large_frame(self, size: int) -> None:
@@ -172,16 +176,16 @@ class BaseMessagingConnection(ABC, Generic[RefusalT]):
 
     def end(self, why: RefusalT | HangUp) -> None:
         """End the connection because of `why`. If it is already ending, the earlier reason stays."""
-        if self._close_reason is None and self._run_interrupter is not None:
+        if self._close_reason is None and self._cancel_scope is not None:
             self._close_reason = why
-            self._run_interrupter.reschedule(asyncio.get_running_loop().time())
+            self._cancel_scope.reschedule(asyncio.get_running_loop().time())
 
     # The service and its sweeps call these methods.
 
     async def run(self) -> str:
         """Serve the connection, and return why the node closed it, or "" if the client did."""
         try:
-            async with asyncio.timeout(None) as self._run_interrupter:
+            async with asyncio.timeout(None) as self._cancel_scope:
                 await self._serve()
                 raise HangUp
         except (MessagingProtocolError, HangUp) as error:
@@ -203,20 +207,20 @@ class BaseMessagingConnection(ABC, Generic[RefusalT]):
         end = self._close_reason
         session = self._session
         self._session = None
-        self._run_interrupter = None
+        self._cancel_scope = None
         end.__traceback__ = end.__context__ = end.__cause__ = None
-        self._set_unread_bytes(0)
+        self._set_unread_output_bytes(0)
         try:
             if not isinstance(end, HangUp):
                 before = self._output.added_bytes
                 self._send_close_error(end)
                 # Some clients fail over only when the socket closes, so a stop must not delay that.
-                self._should_linger = (
+                self._should_drain_before_close = (
                     self._output.added_bytes > before or STOPPING_MESSAGE not in str(end)
                 )
-                self._resources.count_refusal(self.metric_method, end.code.name)
+                self._resources.count_refusal(self.metrics_method_label, end.code.name)
             self._output.end()
-            self._release_adapter_state()
+            self._release_protocol_state()
         finally:
             if session is not None:
                 session.close()
@@ -226,7 +230,7 @@ class BaseMessagingConnection(ABC, Generic[RefusalT]):
 
         Closing a socket with unread input resets it, and the client could then miss the error.
         """
-        if self._should_linger and not self.must_log_in:
+        if self._should_drain_before_close and not self.must_log_in:
             with suppress(TimeoutError):
                 async with asyncio.timeout(LINGER_S):
                     await self._discard_input()
@@ -248,11 +252,14 @@ class BaseMessagingConnection(ABC, Generic[RefusalT]):
         self.end(self._to_protocol_error(why))
 
     def check_timeouts(self, now_ms: float) -> None:
-        if self._stream.received_bytes != self._received_bytes or not self._is_reading:
-            self._received_bytes = self._stream.received_bytes
+        if (
+            self._stream.received_bytes != self._received_bytes_at_last_check
+            or not self._is_waiting_for_input
+        ):
+            self._received_bytes_at_last_check = self._stream.received_bytes
             self._last_received_ms = now_ms
-        if self._output.written_bytes != self._written_bytes:
-            self._written_bytes = self._output.written_bytes
+        if self._output.written_bytes != self._written_bytes_at_last_check:
+            self._written_bytes_at_last_check = self._output.written_bytes
             self._last_written_ms = now_ms - SWEEP_INTERVAL_MS
         self._check_heartbeats(now_ms - self._last_received_ms, now_ms - self._last_written_ms)
         if self._output.is_full:
@@ -269,29 +276,29 @@ class BaseMessagingConnection(ABC, Generic[RefusalT]):
         That is when the client's output has been full for BEHIND_MS_MAX, and the unread output of all
         clients exceeds NODE_UNREAD_BYTES_MAX.
         """
-        self._on_output_changed()
-        self._behind_since_ms = self._behind_since_ms or now_ms
-        is_late = now_ms - self._behind_since_ms > BEHIND_MS_MAX
+        self._on_output_backlog_changed()
+        self._output_full_since_ms = self._output_full_since_ms or now_ms
+        is_late = now_ms - self._output_full_since_ms > BEHIND_MS_MAX
         if is_late and self._resources.output_scheduler.unread_bytes > NODE_UNREAD_BYTES_MAX:
             why = (
                 f"the client has been behind for {BEHIND_MS_MAX} ms, and the node needs the memory"
             )
             self.end(self._to_protocol_error(MemoryExceeded(why)))
 
-    def _on_output_changed(self) -> None:
+    def _on_output_backlog_changed(self) -> None:
         """Pause or resume deliveries as the output fills or drains, and enforce UNREAD_BYTES_MAX."""
         if self._session is None:
             return
         is_full = self._output.is_full
-        was_full = self._behind_since_ms is not None
-        self._set_unread_bytes(self._output.unread_bytes if is_full else 0)
-        if self._unread_bytes > UNREAD_BYTES_MAX:
+        was_full = self._output_full_since_ms is not None
+        self._set_unread_output_bytes(self._output.unread_bytes if is_full else 0)
+        if self._unread_output_bytes > UNREAD_BYTES_MAX:
             why = f"the client has not read its output, which exceeds {UNREAD_BYTES_MAX} bytes"
             self.end(self._to_protocol_error(MemoryExceeded(why)))
         if is_full != was_full:
-            self._behind_since_ms = 0 if is_full else None  # The next sweep fills in the time.
+            self._output_full_since_ms = 0 if is_full else None  # The next sweep fills in the time.
             self._session.flow.set_writable(is_writable=not is_full)
 
-    def _set_unread_bytes(self, size: int) -> None:
-        self._resources.output_scheduler.unread_bytes += size - self._unread_bytes
-        self._unread_bytes = size
+    def _set_unread_output_bytes(self, size: int) -> None:
+        self._resources.output_scheduler.unread_bytes += size - self._unread_output_bytes
+        self._unread_output_bytes = size

@@ -43,11 +43,11 @@ class LiveMessageSender:
         pull: Callable[[Callable[[], None]], None],
         send: SendMessage,
     ) -> None:
-        self._pull = pull
+        self._call_when_writable = pull
         self._send = send
         self._is_paused = False
         self._sent_count = 0
-        self._progress = Wakeup()
+        self._sent_wakeup = Wakeup()
         self.subscriber = session.open_live_subscriber(self._schedule_sending)
 
     @contextmanager
@@ -67,15 +67,15 @@ class LiveMessageSender:
         """
         goal = self._sent_count + self.subscriber.waiting_count
         while self._sent_count < goal:
-            await self._progress.wait()
+            await self._sent_wakeup.wait()
 
     def _schedule_sending(self) -> None:
-        self._pull(self._send_while_room)
+        self._call_when_writable(self._send_until_output_full)
 
-    def _send_while_room(self) -> None:
+    def _send_until_output_full(self) -> None:
         while not self._is_paused and (delivery := self.subscriber.take()) is not None:
             self._sent_count += 1
             if not self._send(*delivery):
                 self._schedule_sending()
                 break
-        self._progress.notify()
+        self._sent_wakeup.notify()

@@ -58,7 +58,7 @@ class MessagingLogin:
         self.roles: tuple[str, ...] = ()
         """The roles that the client's token grants, sorted."""
         self._protocol = protocol
-        self._logins = access.logins
+        self._login_service = access.logins
         self._config = config
         self._call = call
 
@@ -91,13 +91,13 @@ class MessagingLogin:
         This verifies only the signature. The caller must enforce its resource scope and its expiry time.
         """
         call = replace(self._call, method=f"/{self._protocol}/Login")
-        async with self._logins.wait_for_slot(call):
-            identity = self._logins.log_in_by_signature(call, signature)
+        async with self._login_service.wait_for_slot(call):
+            identity = self._login_service.log_in_by_signature(call, signature)
         self.session.record_login(call, identity)
         self.user = identity.user
         self.can_expire = True
 
-    def session_call(self, client_id: str) -> IncomingCall:
+    def call_with_user_permissions(self, client_id: str) -> IncomingCall:
         """Return an `IncomingCall` with the user's permissions, for opening a messaging session.
 
         The messaging core checks each operation of that session against those permissions.
@@ -105,7 +105,7 @@ class MessagingLogin:
         return self.session.call_for_method(f"/{self._protocol}/Connection", _NO_RULE, client_id)
 
     async def _authenticate_secret(self, call: IncomingCall, secret: str) -> None:
-        logins = self._logins
+        logins = self._login_service
         if not is_token(secret) and not self._config.accepts_plain_passwords(self._call.listener):
             raise StreamlogError(
                 Reason.AUTHENTICATION_REQUIRED,

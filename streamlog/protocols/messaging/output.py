@@ -29,31 +29,31 @@ class OutputScheduler:
     def __init__(self) -> None:
         self._call_soon = asyncio.get_running_loop().call_soon
         self._scheduled_outputs: deque[ConnectionOutput] = deque()
-        self._reader_count_by_body: Counter[int] = Counter()
+        self._recipient_count_by_body_id: Counter[int] = Counter()
         self.unread_bytes = 0
         """The total size of the output that the node's clients have not read yet."""
 
     def schedule(self, output: ConnectionOutput) -> None:
         """Queue a connection's output buffer to be written soon. It must not be queued already."""
         if not self._scheduled_outputs:
-            self._call_soon(self._write_scheduled)
+            self._call_soon(self._write_scheduled_outputs)
         self._scheduled_outputs.append(output)
         output.is_scheduled = True
 
-    def count_body_reader(self, body: bytes, change: int) -> None:
+    def adjust_body_recipient_count(self, body: bytes, change: int) -> None:
         """Add (1) or remove (-1) a client that is being sent a large message body.
 
         The body counts toward `unread_bytes` only once, however many clients are receiving it.
         """
-        before = self._reader_count_by_body.pop(id(body), 0)
+        before = self._recipient_count_by_body_id.pop(id(body), 0)
         if after := before + change:
-            self._reader_count_by_body[id(body)] = after
+            self._recipient_count_by_body_id[id(body)] = after
         if after and not before:
             self.unread_bytes += len(body)
         elif before and not after:
             self.unread_bytes -= len(body)
 
-    def _write_scheduled(self) -> None:
+    def _write_scheduled_outputs(self) -> None:
         due = self._scheduled_outputs
         work = 0
         try:
@@ -64,7 +64,7 @@ class OutputScheduler:
                     del due[0]  # Removing it earlier would let `schedule` start a second writer.
         finally:
             if due:
-                self._call_soon(self._write_scheduled)
+                self._call_soon(self._write_scheduled_outputs)
 
 
 class ConnectionOutput:
@@ -79,9 +79,9 @@ class ConnectionOutput:
         """
         self._stream = stream
         self._scheduler = writer
-        self._on_change: Callable[[], None] | None = on_change
+        self._on_backlog_changed: Callable[[], None] | None = on_change
         """The callback for changes of `is_full`, or None once the output has ended."""
-        self._message_source: Callable[[], None] | None = None
+        self._add_messages_callback: Callable[[], None] | None = None
         self._frames: list[bytes] = []
         self._sent_callbacks: list[Callable[[], None]] = []
         self._shared_body = b""
@@ -117,10 +117,12 @@ class ConnectionOutput:
         self.add(frames)
         self._write_frames()
         self._sent_callbacks.append(on_sent)
-        self._report_sent()
+        self._run_sent_callbacks()
 
-    def _report_sent(self) -> None:
-        if self._on_change and not (self.is_full or self._shared_body or self._stream.is_closed):
+    def _run_sent_callbacks(self) -> None:
+        if self._on_backlog_changed and not (
+            self.is_full or self._shared_body or self._stream.is_closed
+        ):
             while self._sent_callbacks:
                 self._sent_callbacks.pop()()
 
@@ -137,8 +139,8 @@ class ConnectionOutput:
 
         `add_shared_body` may be called only from such a callback.
         """
-        if self._on_change is not None:
-            self._message_source = source
+        if self._on_backlog_changed is not None:
+            self._add_messages_callback = source
             if not (self.is_scheduled or self.is_full):
                 self._scheduler.schedule(self)
 
@@ -154,7 +156,7 @@ class ConnectionOutput:
         self._write_frames()
         self._shared_body = body
         self._shared_body_position = 0
-        self._scheduler.count_body_reader(body, 1)
+        self._scheduler.adjust_body_recipient_count(body, 1)
         return False
 
     def write_pending(self) -> int:
@@ -163,17 +165,19 @@ class ConnectionOutput:
         `OutputScheduler` calls this when it is this connection's turn.
         """
         before = self.written_bytes
-        if self._message_source is not None and not (self.is_full or self._shared_body):
-            source = self._message_source
-            self._message_source = None
+        if self._add_messages_callback is not None and not (self.is_full or self._shared_body):
+            source = self._add_messages_callback
+            self._add_messages_callback = None
             source()
         if self._shared_body:
             self._write_body_slices()
         self.is_scheduled = False
         self._write_frames()
         if self._sent_callbacks:
-            self._report_sent()
-        if (self._message_source or self._shared_body) and not (self.is_full or self.is_scheduled):
+            self._run_sent_callbacks()
+        if (self._add_messages_callback or self._shared_body) and not (
+            self.is_full or self.is_scheduled
+        ):
             self._scheduler.schedule(self)
         return self.written_bytes - before
 
@@ -183,7 +187,7 @@ class ConnectionOutput:
         If a large message body is only partly written, the buffered frames are dropped too.
         """
         self._write_frames()
-        self._on_change = self._message_source = self._stream.on_writable = None
+        self._on_backlog_changed = self._add_messages_callback = self._stream.on_writable = None
         if self._shared_body:
             self._end_shared_body()
 
@@ -196,7 +200,7 @@ class ConnectionOutput:
             self._end_shared_body()
 
     def _end_shared_body(self) -> None:
-        self._scheduler.count_body_reader(self._shared_body, -1)
+        self._scheduler.adjust_body_recipient_count(self._shared_body, -1)
         self._frames.insert(0, bytes(self._frames_after_body))
         self._shared_body = b""
         self._frames_after_body.clear()
@@ -214,14 +218,14 @@ class ConnectionOutput:
         has_room = True
         for data in pieces:
             self.written_bytes += len(data)
-            has_room = self._on_change is None or self._stream.write(data)
-        if self._on_change is not None and not has_room:
+            has_room = self._on_backlog_changed is None or self._stream.write(data)
+        if self._on_backlog_changed is not None and not has_room:
             self.is_full = True
-            self._on_change()
+            self._on_backlog_changed()
 
     def _on_writable(self) -> None:
-        if self.is_full and self._on_change is not None:
+        if self.is_full and self._on_backlog_changed is not None:
             self.is_full = False
-            self._on_change()
+            self._on_backlog_changed()
             if not self.is_scheduled:
                 self._scheduler.schedule(self)

@@ -46,11 +46,11 @@ class SmallValueCache(dict[KeyT, ValueT]):
 
     def __init__(self, entries_max: int = 1_024, bytes_max: int = 600) -> None:
         self._entries_max = entries_max
-        self._bytes_max = bytes_max
+        self._entry_bytes_max = bytes_max
 
     def put_if_small(self, key: KeyT, value: ValueT, size_bytes: int) -> ValueT:
         """Cache the value if `size_bytes` is within the limit for one entry. Always return the value."""
-        if size_bytes <= self._bytes_max:
+        if size_bytes <= self._entry_bytes_max:
             if len(self) >= self._entries_max:
                 self.clear()
             self[key] = value
@@ -65,7 +65,7 @@ class ConnectionMemory:
     """
 
     def __init__(self, shares: SharedLimit, user: str) -> None:
-        self._shares = shares
+        self._node_memory_limit = shares
         self._user = user
         self._held_bytes = 0
 
@@ -73,11 +73,11 @@ class ConnectionMemory:
         """Count `size` more bytes for this connection. Raises MemoryExceeded if that exceeds a limit."""
         if self._held_bytes + size > HELD_BYTES_MAX:
             full = f"the connection has reached its limit of {HELD_BYTES_MAX}"
-        elif not self._shares.may_take(self._user, size):
-            full = f"the node has reached its limit of {self._shares.limit}"
+        elif not self._node_memory_limit.may_take(self._user, size):
+            full = f"the node has reached its limit of {self._node_memory_limit.limit}"
         else:
             self._held_bytes += size
-            self._shares.take(self._user, size)
+            self._node_memory_limit.take(self._user, size)
             return
         why = f"{full} bytes in partly received messages and open transactions"
         raise MemoryExceeded(why)
@@ -85,11 +85,11 @@ class ConnectionMemory:
     def assign_to_user(self, user: str) -> None:
         """After a login, count this connection's memory against that user's share of the node's limit."""
         if self._held_bytes:
-            self._shares.release(self._user, self._held_bytes)
-            self._shares.take(user, self._held_bytes)
+            self._node_memory_limit.release(self._user, self._held_bytes)
+            self._node_memory_limit.take(user, self._held_bytes)
         self._user = user
 
     def release(self, size: int) -> None:
         """Stop counting bytes that `reserve` has counted."""
         self._held_bytes -= size
-        self._shares.release(self._user, size)
+        self._node_memory_limit.release(self._user, size)

@@ -32,13 +32,13 @@ def create_connection_service(
         connection = create(stream)
         with (
             connections.tracking(connection),
-            resources.count_call(connection.metric_method, stream=True),
+            resources.count_call(connection.metrics_method_label, stream=True),
         ):
             reason = await connection.run()
         if reason and connections.may_log(stream.call, reason):
             connection.log_closed(reason)
         await connection.linger()
-        if connection.create_successor is not None:
-            await serve(connection.create_successor, stream)
+        if connection.create_next_protocol_connection is not None:
+            await serve(connection.create_next_protocol_connection, stream)
 
     return Service(name, {}, {METHOD: partial(serve_byte_stream, partial(serve, connect))})

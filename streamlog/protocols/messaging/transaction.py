@@ -37,9 +37,9 @@ class BufferedTransaction:
         instead of being refused, as `CommitBundle.commit` describes.
         """
         self._channel = channel
-        self._held_memory = holding
+        self._connection_memory = holding
         self._held_bytes = 0
-        self._may_split = may_split
+        self._may_commit_in_parts = may_split
         self._records: list[tuple[bytes, OnUnroutable | None]] = []
         self.outcomes: dict[int, SettleOutcome] = {}
 
@@ -114,7 +114,7 @@ class BufferedTransaction:
                     why = "the channel or one of its consumers has lost its messages before the commit"
                     raise StreamlogError(Reason.INVALID_REQUEST, why)
             covered = [bundle.add_acknowledgements(*each) for each in acknowledged.items()]
-            await bundle.commit(may_split=self._may_split)
+            await bundle.commit(may_split=self._may_commit_in_parts)
         finally:
             self.discard()
         return all(covered)
@@ -124,11 +124,11 @@ class BufferedTransaction:
 
         The deliveries stay unacknowledged.
         """
-        self._held_memory.release(self._held_bytes)
+        self._connection_memory.release(self._held_bytes)
         self._records = []
         self.outcomes = {}
         self._held_bytes = 0
 
     def _reserve_memory(self, size: int) -> None:
-        self._held_memory.reserve(size)
+        self._connection_memory.reserve(size)
         self._held_bytes += size

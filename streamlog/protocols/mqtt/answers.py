@@ -136,12 +136,18 @@ class ResponseSequencer:
     Section 4.6 of the specification requires this.
     """
 
-    __slots__ = ("_output", "_progress", "_ready_responses", "request_count", "response_count")
+    __slots__ = (
+        "_output",
+        "_response_sent_wakeup",
+        "_unsent_responses_by_position",
+        "request_count",
+        "response_count",
+    )
 
     def __init__(self, output: ConnectionOutput) -> None:
         self._output = output
-        self._ready_responses = dict[int, bytes]()
-        self._progress: Wakeup | None = None
+        self._unsent_responses_by_position = dict[int, bytes]()
+        self._response_sent_wakeup: Wakeup | None = None
         self.request_count = self.response_count = 0
         """`request_count` counts the requests, and `response_count` the responses.
 
@@ -150,16 +156,16 @@ class ResponseSequencer:
 
     def send_in_order(self, position: int, data: bytes) -> None:
         """Send the response to request number `position`, once all earlier responses have been sent."""
-        self._ready_responses[position] = data
-        while self.response_count + 1 in self._ready_responses:
+        self._unsent_responses_by_position[position] = data
+        while self.response_count + 1 in self._unsent_responses_by_position:
             self.response_count += 1
-            self._output.add(self._ready_responses.pop(self.response_count))
-        if self._progress is not None:
-            self._progress.notify()
+            self._output.add(self._unsent_responses_by_position.pop(self.response_count))
+        if self._response_sent_wakeup is not None:
+            self._response_sent_wakeup.notify()
 
     async def wait_for_unanswered_at_most(self, count: int) -> None:
         """Wait until no more than this many requests are unanswered."""
         while self.request_count - self.response_count > count:
-            self._progress = Wakeup()
-            await self._progress.wait()
-        self._progress = None
+            self._response_sent_wakeup = Wakeup()
+            await self._response_sent_wakeup.wait()
+        self._response_sent_wakeup = None

@@ -87,10 +87,10 @@ class MqttConnection(BaseMessagingConnection[MqttError]):
         "_deliverer",
         "_encoder",
         "_is_bridge",
+        "_node_state",
         "_pings",
         "_publisher",
-        "_sequencer",
-        "_shared",
+        "_response_sequencer",
     )
 
     # These exist only while `_is_connected`.
@@ -101,17 +101,17 @@ class MqttConnection(BaseMessagingConnection[MqttError]):
 
     def __init__(self, shared: MqttNodeState, stream: ByteStream) -> None:
         super().__init__(SERVICE, stream, shared.resources)
-        self._shared = shared
+        self._node_state = shared
         self._encoder = MqttResponseEncoder()
-        self._sequencer = ResponseSequencer(self._output)
+        self._response_sequencer = ResponseSequencer(self._output)
         self._client_id = ""
         self._keep_alive_s = 0
-        self._is_connected = self._is_persistent = self._is_bridge = False
+        self._is_connected = self._has_persistent_session = self._is_bridge = False
 
     async def _serve(self) -> None:
         flow = (await self._handle_connect()).flow
         buffer = self._stream.buffer
-        order = self._sequencer
+        order = self._response_sequencer
         work = 0
         may_publish = False
         while self._close_reason is None:
@@ -146,7 +146,7 @@ class MqttConnection(BaseMessagingConnection[MqttError]):
                 await asyncio.sleep(0)
                 work = 0
                 may_publish = False
-        await self._wait_until_stored()  # The will follows the client's last messages.
+        await self._wait_until_publishes_answered()  # The will follows the client's last messages.
 
     async def _wait_for_packet(self) -> tuple[int, int]:
         """Wait until the input buffer has a whole packet, and return the start and end of its body.
@@ -178,7 +178,7 @@ class MqttConnection(BaseMessagingConnection[MqttError]):
         start, stop = await self._wait_for_packet()
         reader = packets.MqttPacketReader(bytes(buffer[start:stop]))
         del buffer[:stop]
-        encoder.version, self._is_bridge = requests.read_version(reader)
+        encoder.version, self._is_bridge = requests.read_protocol_version(reader)
         connect = requests.read_connect(reader, encoder.version)
         encoder.packet_bytes_max = connect.properties.get("maximum_packet_size", _UNLIMITED)
         encoder.wants_reason_strings = connect.properties.get("request_problem_information") != 0
@@ -208,11 +208,11 @@ class MqttConnection(BaseMessagingConnection[MqttError]):
         aliases_max = min(connect.properties.get("topic_alias_maximum", 0), TOPIC_ALIASES_MAX)
         self._deliverer = MqttDeliverer(client, encoder, self._output, aliases_max)
         self._publisher = MqttPublisher(
-            self._shared, self.call, name, client, encoder, self._sequencer, self.end
+            self._node_state, self.call, name, client, encoder, self._response_sequencer, self.end
         )
         self._pings = PingResponder(self._stream, self._output, connect.keep_alive_s)
         self._is_connected = True
-        self._is_persistent = terms.expiry_s > 0
+        self._has_persistent_session = terms.expiry_s > 0
         self._keep_alive_s = connect.keep_alive_s
         self.on_deliveries_ready()
         return session
@@ -252,7 +252,11 @@ class MqttConnection(BaseMessagingConnection[MqttError]):
         if PUBACK <= kind <= PUBCOMP:
             packet_id = requests.decode_packet_id(data)
             qos = 1 if kind == PUBACK else 2
-            code = requests.decode_reason(kind, data[2:], version)[0] if len(data) > 2 else 0
+            code = (
+                requests.decode_reason_and_properties(kind, data[2:], version)[0]
+                if len(data) > 2
+                else 0
+            )
             if kind == PUBREL:
                 self._publisher.handle_pubrel(packet_id)
             elif not self._client.is_expected_ack(packet_id, qos, completes=kind != PUBREC):
@@ -267,17 +271,17 @@ class MqttConnection(BaseMessagingConnection[MqttError]):
                     packet_id, partial(self._deliverer.send_pubrel, packet_id)
                 )
         elif kind == packets.PINGREQ:
-            packets.MqttPacketReader(data).check_end()
+            packets.MqttPacketReader(data).check_no_bytes_left()
             self._pings.answer_ping()
         elif kind in (packets.SUBSCRIBE, packets.UNSUBSCRIBE):
             await self._change_subscriptions(kind, data)
         elif kind == DISCONNECT:
             send_will, expiry_s = self._parse_disconnect(data)
             if send_will:
-                await self._wait_until_stored()
+                await self._wait_until_publishes_answered()
             self._client.leave(send_will=send_will, expiry_s=expiry_s)
             # The client may take the closed socket as a confirmation.
-            await self._client.wait_until_left()
+            await self._client.wait_until_disconnected()
             raise HangUp
         else:
             raise protocol_error(f"a connected client must not send a packet of type {kind}")
@@ -288,7 +292,7 @@ class MqttConnection(BaseMessagingConnection[MqttError]):
         valid = [each for each in filters if isinstance(each, SubscribeOptions)]
         if self._is_bridge:
             valid = [*map(requests.with_bridge_options, valid)]
-        await self._wait_until_stored()
+        await self._wait_until_publishes_answered()
         results: list[int | MqttError]
         if kind == packets.SUBSCRIBE:
             self._deliverer.is_paused = True
@@ -312,18 +316,20 @@ class MqttConnection(BaseMessagingConnection[MqttError]):
             self._output.add(self._encoder.encode_subscription_ack(kind + 1, packet_id, results))
             self.on_deliveries_ready()
 
-    async def _wait_until_stored(self) -> None:
+    async def _wait_until_publishes_answered(self) -> None:
         await self._client.publisher.wait_until_stored()
-        await self._sequencer.wait_for_unanswered_at_most(0)
+        await self._response_sequencer.wait_for_unanswered_at_most(0)
 
     def _parse_disconnect(self, data: bytes) -> tuple[bool, int | None]:
         """Parse a DISCONNECT. Return whether to publish the will, and any new session expiry interval."""
-        code, properties = requests.decode_reason(DISCONNECT, data, self._encoder.version)
-        if (expiry_s := properties.get("session_expiry")) and not self._is_persistent:
+        code, properties = requests.decode_reason_and_properties(
+            DISCONNECT, data, self._encoder.version
+        )
+        if (expiry_s := properties.get("session_expiry")) and not self._has_persistent_session:
             raise protocol_error("DISCONNECT must not set a session expiry if CONNECT had none")
         return code != MqttReasonCode.SUCCESS, expiry_s
 
-    def _release_adapter_state(self) -> None:
+    def _release_protocol_state(self) -> None:
         if not self._is_connected:
             return
         if isinstance(self._close_reason, HangUp):
@@ -345,7 +351,7 @@ class MqttConnection(BaseMessagingConnection[MqttError]):
             why = f"the client sent nothing for 1.5 times its keep-alive of {self._keep_alive_s} s"
             self.end(MqttError(MqttReasonCode.KEEP_ALIVE_TIMEOUT, why))
         elif self._is_connected:
-            self._pings.answer_queued_pings(is_waiting=not self._is_reading)
+            self._pings.answer_queued_pings(is_waiting=not self._is_waiting_for_input)
         elif self._has_client_left():
             self.end(HangUp())
 

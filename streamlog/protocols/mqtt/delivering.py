@@ -38,19 +38,19 @@ class MqttDeliverer:
         self._encoder = encoder
         self._output = output
         self._topic_aliases = dict[bytes, int]()
-        self._aliases_max = aliases_max
+        self._topic_aliases_max = aliases_max
         self.is_paused = False
 
     def schedule_sending(self) -> None:
         """Schedule the waiting messages to be sent as soon as the client has room."""
-        self._output.call_when_writable(self._send_while_room)
+        self._output.call_when_writable(self._send_until_output_full)
 
     def send_pubrel(self, packet_id: int, was_known: bool) -> None:
         """Answer the client's PUBREC with a PUBREL, which has an error code if the id was unknown."""
         code = MqttReasonCode.SUCCESS if was_known else MqttReasonCode.PACKET_IDENTIFIER_NOT_FOUND
         self._output.add(self._encoder.encode_ack(PUBREL, packet_id, code))
 
-    def _send_while_room(self) -> None:
+    def _send_until_output_full(self) -> None:
         while not self.is_paused and (delivery := self._client.take_delivery()) is not None:
             if not self._send_delivery(delivery):
                 self.schedule_sending()
@@ -90,7 +90,7 @@ class MqttDeliverer:
         choices = [(topic, own)]  # A message may fit only without an alias.
         if (
             alias := self._topic_aliases.get(topic, len(self._topic_aliases) + 1)
-        ) <= self._aliases_max:
+        ) <= self._topic_aliases_max:
             name = b"\0\0" if topic in self._topic_aliases else topic
             choices.insert(0, (name, {**own, "topic_alias": alias}))
         for name, properties in choices:

@@ -73,27 +73,27 @@ def to_envelope(client_id: str, flags: int, topic: str, mqtt_properties: Propert
     elif flags & 1:
         properties["retain"] = 1
     if mqtt_properties:
-        _map_properties(envelope, mqtt_properties)
+        _copy_properties_to_envelope(envelope, mqtt_properties)
     return envelope
 
 
-def _map_properties(envelope: Envelope, mqtt_properties: Properties) -> None:
+def _copy_properties_to_envelope(envelope: Envelope, mqtt_properties: Properties) -> None:
     properties = envelope.properties
     headers: Table = {
         safe_header_name(name, "mqtt"): value for name, value in mqtt_properties.get("user", ())
     }
     if (expiry_s := mqtt_properties.get("message_expiry")) is not None:
         properties["expiration"] = str(min(1_000 * expiry_s, TTL_MS_MAX))
-    if (content_type := mqtt_properties.get("content_type")) is not None and _fits_short_text(
+    if (content_type := mqtt_properties.get("content_type")) is not None and _is_within_text_limit(
         content_type
     ):
         properties["content_type"] = content_type
     if (topic := mqtt_properties.get("response_topic")) is not None:
         _check_topic(topic)
-        if _fits_short_text(TOPIC_REPLY_PREFIX + topic):
+        if _is_within_text_limit(TOPIC_REPLY_PREFIX + topic):
             properties["reply_to"] = TOPIC_REPLY_PREFIX + key_of_topic(topic)
     if (data := mqtt_properties.get("correlation_data")) is not None:
-        if _fits_short_text(text := to_correlation_id(data)):
+        if _is_within_text_limit(text := to_correlation_id(data)):
             properties["correlation_id"] = text
         else:
             headers[CORRELATION_HEADER] = data
@@ -144,5 +144,5 @@ def _check_topic(topic: str) -> None:
         raise protocol_error(f"the topic {topic[:100]!a} must not be empty, or contain + or #")
 
 
-def _fits_short_text(text: str) -> bool:
+def _is_within_text_limit(text: str) -> bool:
     return len(text.encode()) <= TEXT_BYTES_MAX

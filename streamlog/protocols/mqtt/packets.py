@@ -140,7 +140,7 @@ class MqttPacketReader:
                 found[name] = value
         return found
 
-    def check_end(self) -> None:
+    def check_no_bytes_left(self) -> None:
         """Raise MqttError if any bytes remain after the packet's last field."""
         if self.remaining_bytes:
             raise malformed_error(f"a packet has {self.remaining_bytes} bytes after its last field")

@@ -27,19 +27,27 @@ class PingResponder:
     Whenever it is called, the connection's input buffer must begin at a packet boundary.
     """
 
-    __slots__ = ("_answered_position", "_interval_ms", "_output", "_stream", "_waited_ms")
+    __slots__ = (
+        "_answered_up_to_byte",
+        "_current_packet_wait_ms",
+        "_output",
+        "_stream",
+        "_unsolicited_pingresp_interval_ms",
+    )
 
     def __init__(self, stream: ByteStream, output: ConnectionOutput, keep_alive_s: int) -> None:
         self._stream = stream
         self._output = output
-        self._interval_ms = min(500 * keep_alive_s, UNASKED_PINGRESP_INTERVAL_MS)
-        self._waited_ms = 0
-        self._answered_position = 0
+        self._unsolicited_pingresp_interval_ms = min(
+            500 * keep_alive_s, UNASKED_PINGRESP_INTERVAL_MS
+        )
+        self._current_packet_wait_ms = 0
+        self._answered_up_to_byte = 0
         """The byte position in the whole stream up to which all pings have been answered."""
 
     def answer_ping(self) -> None:
         """Send a PINGRESP for the PINGREQ at the front of the buffer, unless it was answered early."""
-        if self._stream.received_bytes - len(self._stream.buffer) >= self._answered_position:
+        if self._stream.received_bytes - len(self._stream.buffer) >= self._answered_up_to_byte:
             self._output.add(_PINGRESP)
 
     def answer_queued_pings(self, *, is_waiting: bool) -> None:
@@ -47,20 +55,26 @@ class PingResponder:
 
         The connection calls this periodically. It acts from the second call in a row with `is_waiting`.
         """
-        self._waited_ms = self._waited_ms + SWEEP_INTERVAL_MS if is_waiting else 0
-        if self._waited_ms <= SWEEP_INTERVAL_MS or self._output.is_full:
+        self._current_packet_wait_ms = (
+            self._current_packet_wait_ms + SWEEP_INTERVAL_MS if is_waiting else 0
+        )
+        if self._current_packet_wait_ms <= SWEEP_INTERVAL_MS or self._output.is_full:
             return
         buffer = self._stream.buffer
         count = 0
         consumed = self._stream.received_bytes - len(buffer)
-        unseen = packets.iter_complete_packets(buffer, max(0, self._answered_position - consumed))
+        unseen = packets.iter_complete_packets(buffer, max(0, self._answered_up_to_byte - consumed))
         with suppress(MqttError):  # A malformed packet is refused when its turn comes.
             for first, start, stop in islice(unseen, PACKETS_PER_SWEEP):
-                self._answered_position = consumed + stop
+                self._answered_up_to_byte = consumed + stop
                 count = count + 1
                 if first == packets.PINGREQ << 4 and start == stop:
                     self._output.add(_PINGRESP)
         # A client that keeps publishing has its pings behind input that the node does not read yet.
         may_hide_ping = self._stream.is_paused or count == PACKETS_PER_SWEEP
-        if may_hide_ping and self._interval_ms and not self._waited_ms % self._interval_ms:
+        if (
+            may_hide_ping
+            and self._unsolicited_pingresp_interval_ms
+            and not self._current_packet_wait_ms % self._unsolicited_pingresp_interval_ms
+        ):
             self._output.add(_PINGRESP)

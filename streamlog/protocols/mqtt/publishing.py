@@ -83,15 +83,15 @@ class MqttPublisher:
         order: ResponseSequencer,
         end: Callable[[MqttError], None],
     ) -> None:
-        self._shared = shared
+        self._node_state = shared
         self._call = call
         self._client_id = client_id
         self._client = client
         self._encoder = encoder
-        self._sequencer = order
+        self._response_sequencer = order
         self._end_connection = end
         self._topic_aliases: dict[int, bytes] = {}
-        self._unconfirmed: dict[int, tuple[int, int, int]] = {}
+        self._unconfirmed_qos1_messages: dict[int, tuple[int, int, int]] = {}
         """The response position, packet id and success code of each QoS 1 message, by its number."""
         self._unreleased_packet_ids: dict[int, None] = {}
         """The packet ids of the QoS 2 messages that count against Receive Maximum."""
@@ -100,7 +100,7 @@ class MqttPublisher:
         """Handle a PUBLISH. If this returns an awaitable, await it before handling the next packet."""
         is_v5 = self._encoder.version == 5
         qos = flags >> 1 & 3
-        order = self._sequencer
+        order = self._response_sequencer
         topic, packet_id, properties, body = split_publish(flags, data, self._encoder.version)
         topic, decoded_properties = (
             self._resolve_topic_alias(topic, properties) if properties else (topic, {})
@@ -108,7 +108,9 @@ class MqttPublisher:
         if qos:
             order.request_count += 1
             is_full = (
-                is_v5 and len(self._unconfirmed) + len(self._unreleased_packet_ids) >= RECEIVE_MAX
+                is_v5
+                and len(self._unconfirmed_qos1_messages) + len(self._unreleased_packet_ids)
+                >= RECEIVE_MAX
             )
             if is_full and (qos == 1 or packet_id not in self._unreleased_packet_ids):
                 why = (
@@ -118,21 +120,27 @@ class MqttPublisher:
         key = (self._client_id, flags & 7, topic, properties)
         publisher = self._client.publisher
         try:
-            if (envelope := self._shared.envelope_cache.get(key)) is None:
+            if (envelope := self._node_state.envelope_cache.get(key)) is None:
                 envelope = to_envelope(
                     self._client_id, flags, decode_text(topic), decoded_properties
                 )
-                self._shared.envelope_cache.put_if_small(
+                self._node_state.envelope_cache.put_if_small(
                     key, envelope, len(topic) + len(properties)
                 )
             if qos == 2:
                 self._publish_exactly_once(order.request_count, packet_id, envelope, body)
                 return None
             if qos and flags & DUP:
-                return self._publish_duplicate(order.request_count, packet_id, envelope, body)
+                return self._publish_resent_qos1_message(
+                    order.request_count, packet_id, envelope, body
+                )
             code = _SUCCESS_CODE_BY_IS_ROUTED[publisher.publish(envelope, body)]
             if qos:
-                self._unconfirmed[publisher.published_count] = order.request_count, packet_id, code
+                self._unconfirmed_qos1_messages[publisher.published_count] = (
+                    order.request_count,
+                    packet_id,
+                    code,
+                )
         except (MqttError, StreamlogError) as error:
             if (refusal := MqttError.from_error(error)).code in (
                 MqttReasonCode.MALFORMED_PACKET,
@@ -142,7 +150,7 @@ class MqttPublisher:
             self._refuse_message(qos, order.request_count, packet_id, refusal.with_traceback(None))
         return None
 
-    async def _publish_duplicate(
+    async def _publish_resent_qos1_message(
         self, position: int, packet_id: int, envelope: Envelope, body: bytes
     ) -> None:
         publisher = self._client.publisher
@@ -151,14 +159,14 @@ class MqttPublisher:
         except StreamlogError as error:
             self._refuse_message(1, position, packet_id, MqttError.from_error(error))
         else:
-            self._unconfirmed[publisher.published_count] = position, packet_id, code
+            self._unconfirmed_qos1_messages[publisher.published_count] = position, packet_id, code
 
     def _resolve_topic_alias(self, topic: bytes, data: bytes) -> tuple[bytes, Properties]:
         """Decode a PUBLISH's properties, and return its real topic together with them.
 
         If the packet has a topic alias, this records the alias or looks the topic up by it.
         """
-        cache = self._shared.property_cache
+        cache = self._node_state.property_cache
         decoded_properties = cache.get(data) or cache.put_if_small(
             data, MqttPacketReader(data).read_properties(PUBLISH), len(data)
         )
@@ -182,13 +190,13 @@ class MqttPublisher:
     def on_confirmed(self, numbers: range, refusal: StreamlogError | None) -> None:
         """Handle the news that QoS 0 and 1 messages were stored or rejected, and send any PUBACKs."""
         for number in numbers:
-            position, packet_id, code = self._unconfirmed.pop(number, (0, 0, 0))
+            position, packet_id, code = self._unconfirmed_qos1_messages.pop(number, (0, 0, 0))
             if refusal is not None:
                 self._refuse_message(
                     1 if position else 0, position, packet_id, MqttError.from_error(refusal)
                 )
             elif position:
-                self._sequencer.send_in_order(
+                self._response_sequencer.send_in_order(
                     position, self._encoder.encode_ack(PUBACK, packet_id, code)
                 )
 
@@ -197,7 +205,7 @@ class MqttPublisher:
     ) -> None:
         def stored(refusal: StreamlogError | None) -> None:
             if refusal is None:
-                self._sequencer.send_in_order(
+                self._response_sequencer.send_in_order(
                     position, self._encoder.encode_ack(PUBREC, packet_id, code)
                 )
             else:
@@ -212,14 +220,17 @@ class MqttPublisher:
     def handle_pubrel(self, packet_id: int) -> None:
         """Handle a PUBREL: release the packet id of the QoS 2 message, and then send PUBCOMP."""
         self._unreleased_packet_ids.pop(packet_id, None)
-        self._sequencer.request_count += 1
+        self._response_sequencer.request_count += 1
         self._client.release_packet_id(
-            packet_id, partial(self._send_pubcomp, self._sequencer.request_count, packet_id)
+            packet_id,
+            partial(self._send_pubcomp, self._response_sequencer.request_count, packet_id),
         )
 
     def _send_pubcomp(self, position: int, packet_id: int, was_known: bool) -> None:
         code = MqttReasonCode.SUCCESS if was_known else MqttReasonCode.PACKET_IDENTIFIER_NOT_FOUND
-        self._sequencer.send_in_order(position, self._encoder.encode_ack(PUBCOMP, packet_id, code))
+        self._response_sequencer.send_in_order(
+            position, self._encoder.encode_ack(PUBCOMP, packet_id, code)
+        )
 
     def _refuse_message(self, qos: int, position: int, packet_id: int, error: MqttError) -> None:
         """Tell the client that its message was rejected, with a reason code in the PUBACK or PUBREC.
@@ -230,7 +241,7 @@ class MqttPublisher:
         code = error.code
         why = str(error)
         call = self._call
-        self._shared.resources.count_refusal("MQTT/Publish", code.name)
+        self._node_state.resources.count_refusal("MQTT/Publish", code.name)
         if qos and (self._encoder.version < 5 or code in _TEMPORARY_CODES):
             self._end_connection(MqttError(code, f"a QoS {qos} message was refused: {why}"))
             return
@@ -238,10 +249,10 @@ class MqttPublisher:
             self._unreleased_packet_ids.pop(packet_id, None)
             code = code if code in CLIENT_REASON_CODES[PUBACK] else MqttReasonCode.UNSPECIFIED_ERROR
             kind = PUBACK if qos == 1 else PUBREC
-            self._sequencer.send_in_order(
+            self._response_sequencer.send_in_order(
                 position, self._encoder.encode_ack(kind, packet_id, code, why)
             )
-        if self._shared.connections.may_log(call, code.name):
+        if self._node_state.connections.may_log(call, code.name):
             _LOG.warning(
                 "mqtt_message_refused",
                 extra={"peer": call.peer, "client_id": self._client_id, "reason": why},

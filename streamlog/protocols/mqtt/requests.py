@@ -62,7 +62,7 @@ class ConnectPacket:
     password: str | None = field(repr=False)
 
 
-def read_version(reader: MqttPacketReader) -> tuple[int, bool]:
+def read_protocol_version(reader: MqttPacketReader) -> tuple[int, bool]:
     """Read the start of a CONNECT. Return the protocol level, and whether the client is a bridge."""
     name = reader.read_field("text")
     byte = int(reader.read_field(1))
@@ -76,7 +76,7 @@ def read_version(reader: MqttPacketReader) -> tuple[int, bool]:
 
 
 def read_connect(reader: MqttPacketReader, version: int) -> ConnectPacket:
-    """Read the fields of a CONNECT that follow the protocol version, which `read_version` has read."""
+    """Read the fields of a CONNECT that follow the protocol version, which `read_protocol_version` has read."""
     flags = reader.read_field(1)
     keep_alive_s = reader.read_field(2)
     will = None
@@ -94,7 +94,7 @@ def read_connect(reader: MqttPacketReader, version: int) -> ConnectPacket:
         )
     user = reader.read_field("text") if flags & 0x80 else ""
     password = reader.read_field("binary").decode(errors="replace") if flags & 0x40 else None
-    reader.check_end()
+    reader.check_no_bytes_left()
     return ConnectPacket(bool(flags & 2), keep_alive_s, properties, client_id, will, user, password)
 
 
@@ -141,7 +141,9 @@ def decode_packet_id(data: bytes) -> int:
     return packet_id
 
 
-def decode_reason(packet_type: int, data: bytes, version: int) -> tuple[int, Properties]:
+def decode_reason_and_properties(
+    packet_type: int, data: bytes, version: int
+) -> tuple[int, Properties]:
     """Decode the reason code and properties of a DISCONNECT, PUBACK, PUBREC, PUBREL or PUBCOMP.
 
     Both are optional, and default to success and no properties.
@@ -151,7 +153,7 @@ def decode_reason(packet_type: int, data: bytes, version: int) -> tuple[int, Pro
     properties = (
         reader.read_properties(packet_type) if version == 5 and reader.remaining_bytes else {}
     )
-    reader.check_end()
+    reader.check_no_bytes_left()
     if code not in CLIENT_REASON_CODES[packet_type]:
         raise protocol_error(f"a client may not send the reason code {code:#04x} in this packet")
     return code, properties

@@ -35,7 +35,7 @@ class AccessService:
     def __init__(self, cluster: Cluster, authentication: str, login: StreamHandler) -> None:
         self._cluster = cluster
         self._view = cluster.view
-        self._authentication = authentication
+        self._authentication_mode = authentication
         self._login_handler = login
 
     def service(self, handlers: HandlerFactory) -> Service:
@@ -52,13 +52,13 @@ class AccessService:
         )
 
     @property
-    def _entries(self) -> Mapping[str, AccessEntry]:
+    def _access_entries(self) -> Mapping[str, AccessEntry]:
         return {} if self._view.state is None else self._view.state.access
 
     async def who_am_i(self, call: IncomingCall, _: pb.WhoAmIRequest) -> pb.WhoAmIResponse:
         """Return the caller's identity and roles."""
         response = pb.WhoAmIResponse(
-            principal=str(call.principal), authentication=self._authentication
+            principal=str(call.principal), authentication=self._authentication_mode
         )
         if isinstance(call.permit, UserPermit):
             identity = call.permit.identity
@@ -73,7 +73,7 @@ class AccessService:
         """
         size = effective_page_size(request.page_size, ENTRIES_PER_CALL_MAX)
         after = decode_token(request.page_token, "DescribeAccess") or ""
-        entries = self._entries
+        entries = self._access_entries
         rest = sorted(key for key in entries if key > after)
         return pb.DescribeAccessResponse(
             entries=_to_proto_without_secrets(entries[key] for key in rest[:size]),
@@ -122,7 +122,7 @@ class AccessService:
         user = request.user
         name = request.name
         if user:
-            check_user_exists(self._entries, user)
+            check_user_exists(self._access_entries, user)
         decisions = (
             policy.decide(principals, operation, resource_type, name)
             for principals in (

@@ -9,8 +9,8 @@ from replication.group import GroupHost
 from replication.intervals import run_periodically
 from replication.ports import Ports, StreamHandler
 from replication.tasks import TaskOwner
-from streamlog.backup.cuts import CutTaker
-from streamlog.backup.erasures import ErasureList, ErasureRecorder
+from streamlog.backup.cuts import BackupCutTaker
+from streamlog.backup.erasures import ErasureCoordinators, ErasureRecorder
 from streamlog.backup.restoring import StateRestorer
 from streamlog.backup.service import BackupService
 from streamlog.cluster.cluster import Cluster
@@ -67,7 +67,7 @@ class NativeApi:
         queues: QueueSubsystem,
         registry: Registry,
         transactions: TransactionCoordinators,
-        erasures: ErasureList,
+        erasures: ErasureCoordinators,
         messaging: MessagingRuntime,
         login: StreamHandler,
         problems: NodeProblems,
@@ -79,9 +79,9 @@ class NativeApi:
         self._tasks = TaskOwner(log_task_failure)
         self._handlers = handlers = HandlerFactory()
         metadata = MetadataService(settings, view, raft)
-        self._history = MetricHistory(metadata, view, clock)
-        self._history.queue_sampler.get_running_queues = queues.coordinators.running_queues
-        counters.history_row_of = self._history.current_traffic_row
+        self._metric_history = MetricHistory(metadata, view, clock)
+        self._metric_history.queue_sampler.get_running_queues = queues.coordinators.running_queues
+        counters.metric_history_row_of = self._metric_history.current_traffic_counters
         groups = GroupService(node_id, consumer_groups, data.partitions, raft, view, counters)
         self.group_coordinators = groups.routing
         self.group_watch = GroupMonitor(
@@ -114,7 +114,7 @@ class NativeApi:
                 data.tiering.status,
             ),
             RecoveryService(settings, metadata, view, raft),
-            self._history,
+            self._metric_history,
         )
         schemas = SchemaService(view, data.leader_calls, registry)
         data.appender.schemas = validator = SchemaValidator(schemas, ports.worker, self._tasks)
@@ -130,7 +130,7 @@ class NativeApi:
             messaging.core.catalog_replicas,
             messaging.core.session_replicas,
         )
-        cuts = CutTaker(
+        cuts = BackupCutTaker(
             cluster,
             data.leader_calls,
             clock,
@@ -142,7 +142,9 @@ class NativeApi:
         restorer = StateRestorer(
             cluster, data.leader_calls, consumer_groups, queues, registry, erasures, messaging.core
         )
-        self._messaging = MessagingService(messaging, raft, data.leader_calls, ports.network)
+        self._messaging_service = MessagingService(
+            messaging, raft, data.leader_calls, ports.network
+        )
         self.services = [
             log,
             admin,
@@ -158,14 +160,14 @@ class NativeApi:
                 handlers
             ),
             BackupService(view, data.partitions, ports.worker, cuts, restorer).service(handlers),
-            *self._messaging.services(handlers),
+            *self._messaging_service.services(handlers),
             *data.services(handlers),
         ]
 
     def start(self) -> None:
         """Start accepting gRPC calls. Call this only after the node has loaded the cluster metadata."""
         surveys = run_periodically(
-            self._survey_groups_and_queues, lambda: self._settings.current.groups_survey_ms
+            self._sample_group_and_queue_metrics, lambda: self._settings.current.groups_survey_ms
         )
         self._tasks.start(surveys, "lag and alarms of groups")
         self.records.start()
@@ -175,12 +177,12 @@ class NativeApi:
         """Refuse new calls, and stop the background tasks. Open streams end when the listener closes."""
         self._handlers.stop_accepting()
         await self.records.stop()
-        await self._messaging.stop()
+        await self._messaging_service.stop()
         await self._tasks.stop()
 
-    async def _survey_groups_and_queues(self) -> None:
+    async def _sample_group_and_queue_metrics(self) -> None:
         interval_ms = self._settings.current.groups_survey_ms
         await self.group_watch.run_round()
         if (report := self.group_watch.latest_report) is not None:
-            self._history.record_group_lags(report.groups, interval_ms)
-        await self._history.sample_queues(interval_ms)
+            self._metric_history.record_group_lags(report.groups, interval_ms)
+        await self._metric_history.sample_queues(interval_ms)

@@ -62,7 +62,7 @@ class MetadataService(CallerBoundService):
             cluster_id=format(self._view.cluster_id, "032x"),
             node_id=self._node_id,
             server_software=SOFTWARE,
-            max_batch_bytes=self._batch_bytes_max(BATCH_BYTES_MAX),
+            max_batch_bytes=self._cap_batch_bytes(BATCH_BYTES_MAX),
             max_message_bytes=self._settings.current.message_bytes,
             max_produce_inflight_bytes=self._settings.current.connection_inflight_bytes,
         )
@@ -108,7 +108,7 @@ class MetadataService(CallerBoundService):
         except StreamlogError as error:
             return log_service_pb2.TopicMetadata(name=name, error=to_proto(error))
 
-    def _batch_bytes_max(self, allowed: int) -> int:
+    def _cap_batch_bytes(self, allowed: int) -> int:
         """Return the batch size limit `allowed`, capped at the node's limit for one gRPC message."""
         return min(allowed, self._settings.current.message_bytes)
 
@@ -120,7 +120,7 @@ class MetadataService(CallerBoundService):
             routing=log_service_pb2.Routing(
                 function="crc32", partition_count=len(topic.partitions), epoch=topic.routing_epoch
             ),
-            max_batch_bytes=self._batch_bytes_max(topic.config.max_batch_bytes),
+            max_batch_bytes=self._cap_batch_bytes(topic.config.max_batch_bytes),
             retention_ms=_record_age_max_ms(topic.config),
             dense_offsets=topic.slot_bits > 0,
             compacted=topic.config.is_compacted,
@@ -144,7 +144,7 @@ class MetadataService(CallerBoundService):
         return [
             log_service_pb2.Node(
                 node_id=node.node_id,
-                address=node.address_at(self.listener),
+                address=node.address_for_listener(self.listener),
                 rack=node.rack,
                 host=node.host,
                 live=node.node_id in live,

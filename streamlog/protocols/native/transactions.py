@@ -40,10 +40,10 @@ class TransactionService:
         self._view = view
         self._host = host
         self._clock = clock
-        self._routing = transactions.routing
-        self._writes = transactions.writes
-        self._groups = groups
-        self._catalogs = catalogs
+        self._transaction_coordinator_routing = transactions.routing
+        self._transactional_writes = transactions.writes
+        self._group_coordinator_routing = groups
+        self._topic_catalog_cache = catalogs
 
     def service(self, handlers: HandlerFactory) -> Service:
         """Return the gRPC `Service` that maps each TransactionService method to its handler."""
@@ -55,7 +55,7 @@ class TransactionService:
                     pb.FindTransactionCoordinatorRequest, self._find_coordinator
                 ),
                 "InitTransactions": unary(pb.InitTransactionsRequest, self._init_transactions),
-                "StageOffsets": unary(pb.StageOffsetsRequest, self._stage_offsets),
+                "StageOffsets": unary(pb.StageOffsetsRequest, self._add_offsets_to_transaction),
                 "EndTransaction": unary(pb.EndTransactionRequest, self._end_transaction),
             },
             streams={},
@@ -64,7 +64,9 @@ class TransactionService:
     async def _find_coordinator(
         self, call: IncomingCall, request: pb.FindTransactionCoordinatorRequest
     ) -> pb.FindTransactionCoordinatorResponse:
-        _, number, group_id = await self._routing.locate(request.transactional_id)
+        _, number, group_id = await self._transaction_coordinator_routing.locate(
+            request.transactional_id
+        )
         response = pb.FindTransactionCoordinatorResponse(partition=number)
         leader = known_leader(self._host, self._node_id, group_id)
         if leader is not None and (address := self._view.address_of(leader.node_id, call.listener)):
@@ -78,12 +80,12 @@ class TransactionService:
         name = request.transactional_id
         user = call.principal.user
         resumes = _producer_from_proto(request.resumes) if request.HasField("resumes") else None
-        producer = await self._routing.for_listener(call.listener).call(
+        producer = await self._transaction_coordinator_routing.for_listener(call.listener).call(
             name, lambda at: at.init_producer(name, request.timeout_ms, user, resumes)
         )
         return pb.InitTransactionsResponse(next=_epoch_to_proto(producer))
 
-    async def _stage_offsets(
+    async def _add_offsets_to_transaction(
         self, call: IncomingCall, request: pb.StageOffsetsRequest
     ) -> pb.StageOffsetsResponse:
         writer = TransactionWriter(
@@ -93,17 +95,17 @@ class TransactionService:
         caller = ClassicCaller(
             GroupName(request.group), MemberId(request.member_id), generation=epoch
         )
-        groups = self._groups.for_listener(call.listener)
+        groups = self._group_coordinator_routing.for_listener(call.listener)
         found = await groups.find_coordinator(request.group)
         command = StageOffsets(
             caller,
             tuple(offsets_from_proto(request.offsets)),
-            self._catalogs.current(),
+            self._topic_catalog_cache.current(),
             self._clock.wall_ms(),
             call.principal.user,
         )
         try:
-            await self._writes.stage_offsets(found, writer, command)
+            await self._transactional_writes.stage_offsets(found, writer, command)
         except Exception as error:
             raise groups.translate_error(found, error) from error
         return pb.StageOffsetsResponse()
@@ -113,7 +115,7 @@ class TransactionService:
     ) -> pb.EndTransactionResponse:
         name = request.transactional_id
         producer = _required_producer(request)
-        successor = await self._routing.for_listener(call.listener).call(
+        successor = await self._transaction_coordinator_routing.for_listener(call.listener).call(
             name,
             lambda at: at.end_transaction(name, producer, commit=request.commit, new_epoch=True),
         )

@@ -151,7 +151,7 @@ class NatsConnection(BaseMessagingConnection[NatsError]):
                 await pubsub.flush()
                 self._send_pong()
         except NatsError as error:
-            self._resources.count_refusal(self.metric_method, error.code.name)
+            self._resources.count_refusal(self.metrics_method_label, error.code.name)
             self._send_close_error(error)
         else:
             if self._options.verbose and name not in (b"PING", b"PONG", b"+OK"):
@@ -191,7 +191,7 @@ class NatsConnection(BaseMessagingConnection[NatsError]):
         else:
             super().close(why)
 
-    def _release_adapter_state(self) -> None:
+    def _release_protocol_state(self) -> None:
         self._pubsub = None
 
     def _to_protocol_error(self, error: StreamlogError) -> NatsError:

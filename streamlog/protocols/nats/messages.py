@@ -72,11 +72,11 @@ def to_envelope(subject: bytes, reply: bytes, headers: bytes, client_id: str = "
     if client_id:
         envelope.properties["client_id"] = client_id
     if headers:
-        _map_headers(envelope, headers)
+        _copy_headers_to_envelope(envelope, headers)
     return envelope
 
 
-def _map_headers(envelope: Envelope, block: bytes) -> None:
+def _copy_headers_to_envelope(envelope: Envelope, block: bytes) -> None:
     headers: Table = {}
     for line in block.split(b"\r\n", SEPARATE_HEADERS_MAX + 1)[1:-1]:
         start, colon, value = line.partition(b":")

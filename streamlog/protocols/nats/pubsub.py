@@ -51,9 +51,9 @@ class NatsPubSub:
         self._output = output
         self._options = options
         self._subscription_by_sid: dict[bytes, LiveSubscription] = {}
-        send = partial(_deliver, output, options, self._subscription_by_sid)
-        self._deliveries = LiveMessageSender(session, output.call_when_writable, send)
-        self._subscriber = self._deliveries.subscriber
+        send = partial(_send_to_subscriber, output, options, self._subscription_by_sid)
+        self._message_sender = LiveMessageSender(session, output.call_when_writable, send)
+        self._subscriber = self._message_sender.subscriber
         self._subscriber.not_from = "" if options.echo else f"nats-{session.id:x}"
         self._publisher = session.open_channel(
             PublishOnlyListener(partial(_close_for_unstored_message, end))
@@ -106,17 +106,17 @@ class NatsPubSub:
         try:
             envelope = self._envelope_of(subject, reply, headers)
             if reply and tokens[0] == b"$JS":
-                self._send_own_reply(reply, b"", _NO_JETSTREAM_REPLY)
+                self._send_server_reply(reply, b"", _NO_JETSTREAM_REPLY)
                 return
             has_failed = bool(reply) and self._has_no_responder(envelope, reply, tokens)
-            if all(tokens) and not (has_failed and self._publisher.route_checked(envelope)):
+            if all(tokens) and not (has_failed and self._publisher.authorize_and_route(envelope)):
                 self._publisher.publish(envelope, body)
         except StreamlogError as error:
             raise _to_nats_error(error, f"Publish to {_quoted(subject)}") from None
         if has_failed and _JETSTREAM_HEADER.search(headers):
-            self._send_own_reply(reply, b"", _NO_JETSTREAM_REPLY)
+            self._send_server_reply(reply, b"", _NO_JETSTREAM_REPLY)
         elif has_failed:
-            self._send_own_reply(reply, _NO_RESPONDERS, b"")
+            self._send_server_reply(reply, _NO_RESPONDERS, b"")
 
     async def flush(self) -> None:
         """Wait until the client's earlier operations have taken effect, and its deliveries are sent.
@@ -126,7 +126,7 @@ class NatsPubSub:
         await self._publisher.wait_until_stored()
         if not self._subscriber.is_announced:
             await self._subscriber.wait_until_announced()
-        await self._deliveries.wait_until_sent()
+        await self._message_sender.wait_until_sent()
 
     def _envelope_of(self, subject: bytes, reply: bytes, headers: bytes) -> Envelope:
         if (cache_key := (subject, reply, headers)) != self._previous_envelope_key:
@@ -151,9 +151,11 @@ class NatsPubSub:
         """
         if request.exchange and self._subscriber.has_receivers(request.routing_key):
             return True
-        return any(to.kind not in (LIVE, TOPIC) for to in self._publisher.route_checked(request))
+        return any(
+            to.kind not in (LIVE, TOPIC) for to in self._publisher.authorize_and_route(request)
+        )
 
-    def _send_own_reply(self, reply: bytes, headers: bytes, body: bytes) -> None:
+    def _send_server_reply(self, reply: bytes, headers: bytes, body: bytes) -> None:
         """Answer a request on the node's own behalf. Only this connection gets the reply."""
         for subscription in self._subscriber.matching_subscriptions(
             key := messages.subject_to_key(reply)
@@ -165,7 +167,7 @@ class NatsPubSub:
                 del self._subscription_by_sid[subscription.tag]
 
 
-def _deliver(
+def _send_to_subscriber(
     output: ConnectionOutput,
     options: NatsConnectOptions,
     by_sid: dict[bytes, LiveSubscription],

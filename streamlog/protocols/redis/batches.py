@@ -64,7 +64,7 @@ class MultiCommandQueue:
         self.is_open = self.has_failed = False
 
 
-def split_into_steps(
+def group_into_atomic_steps(
     commands: list[QueuedCommand], table: Mapping[str, RedisCommand]
 ) -> list[list[QueuedCommand]]:
     """Group the commands of a MULTI into steps that run one after another.

@@ -136,7 +136,7 @@ def parse_integer(word: bytes, error: str = NOT_INTEGER_ERROR) -> int:
     raise RedisError(error)
 
 
-def display_text(word: bytes) -> str:
+def to_printable_text(word: bytes) -> str:
     """Decode the first 128 bytes of a command argument, for quoting in an error message."""
     return word[:128].decode(errors="backslashreplace")
 
@@ -146,7 +146,9 @@ def decode_utf8(word: bytes, what: str) -> str:
     try:
         return word.decode()
     except UnicodeDecodeError:
-        raise RedisError(f"ERR the {what} '{display_text(word)}' must be valid UTF-8") from None
+        raise RedisError(
+            f"ERR the {what} '{to_printable_text(word)}' must be valid UTF-8"
+        ) from None
 
 
 def wrong_arity_error(name: str) -> RedisError:

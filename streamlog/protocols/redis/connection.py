@@ -31,7 +31,7 @@ from streamlog.protocols.redis.batches import (
     PUBLISH,
     MultiCommandQueue,
     QueuedCommand,
-    split_into_steps,
+    group_into_atomic_steps,
 )
 from streamlog.protocols.redis.commands import (
     DeferredReply,
@@ -74,11 +74,11 @@ class RedisConnection(BaseMessagingConnection[RedisError]):
         self._decoder = resp.RespDecoder()
         self._states: dict[object, object] = {}
         self._pending_replies: list[Reply | DeferredReply] = []
-        self._pipeline_group = ""
-        self._pending_bytes = 0
+        self._current_pipeline_group = ""
+        self._pipelined_argument_bytes = 0
         self._work_since_yield = 0
-        self._message_source: Callable[[], None] | None = None
-        self.is_in_exec = self._has_used_secret = False
+        self._send_pubsub_messages: Callable[[], None] | None = None
+        self.is_in_exec = self._has_logged_in_with_secret = False
         self.bundle: CommitBundle | None = None
         self.resp_version = 2
         self.subscription_count = 0
@@ -99,7 +99,7 @@ class RedisConnection(BaseMessagingConnection[RedisError]):
     async def _read_command(self) -> list[bytes]:
         buffer = self._stream.buffer
         limits = resp.LIMITS_BEFORE_LOGIN if self.must_log_in else resp.LIMITS_AFTER_LOGIN
-        await self._yield_if_due()
+        await self._yield_to_event_loop_if_due()
         while True:
             before = len(buffer)
             words = self._decoder.take_command(buffer, limits)
@@ -116,7 +116,7 @@ class RedisConnection(BaseMessagingConnection[RedisError]):
             finally:
                 self.held_memory.release(held_bytes)
 
-    async def _yield_if_due(self) -> None:
+    async def _yield_to_event_loop_if_due(self) -> None:
         self._work_since_yield += WORK_PER_COMMAND
         if self._work_since_yield >= WORK_PER_TURN:
             self._work_since_yield = 0
@@ -144,21 +144,21 @@ class RedisConnection(BaseMessagingConnection[RedisError]):
             await self._start_command(self.commands[name], arguments)
 
     async def _start_command(self, command: RedisCommand, arguments: list[bytes]) -> None:
-        if command.pipeline_group != self._pipeline_group:
+        if command.pipeline_group != self._current_pipeline_group:
             await self._send_pending_replies()
-            self._pipeline_group = command.pipeline_group
+            self._current_pipeline_group = command.pipeline_group
         if command.pipeline_group and not self.session.flow.may_publish:
             await self._send_pending_replies()
             await self.session.flow.wait_until_may_publish()
         reply = await self._run_handler(command, arguments)
         self._pending_replies.append(reply)
-        self._pending_bytes += sum(map(len, arguments)) + resp.ARGUMENT_OVERHEAD_BYTES * len(
-            arguments
-        )
+        self._pipelined_argument_bytes += sum(
+            map(len, arguments)
+        ) + resp.ARGUMENT_OVERHEAD_BYTES * len(arguments)
         if (
             not command.pipeline_group
             or len(self._pending_replies) >= PENDING_REPLIES_MAX
-            or self._pending_bytes > PENDING_BYTES_MAX
+            or self._pipelined_argument_bytes > PENDING_BYTES_MAX
         ):
             await self._send_pending_replies()
 
@@ -176,7 +176,7 @@ class RedisConnection(BaseMessagingConnection[RedisError]):
         """Wait for the pipelined commands to finish, and send their replies in order."""
         pending = self._pending_replies
         self._pending_replies = []
-        self._pending_bytes = 0
+        self._pipelined_argument_bytes = 0
         for each in pending:
             try:
                 reply = await each.result() if isinstance(each, DeferredReply) else each
@@ -188,7 +188,7 @@ class RedisConnection(BaseMessagingConnection[RedisError]):
 
     def _send_reply(self, reply: Reply) -> None:
         if isinstance(reply, RedisError):
-            self._resources.count_refusal(self.metric_method, reply.code.name)
+            self._resources.count_refusal(self.metrics_method_label, reply.code.name)
         self._output.add(data := resp.encode(reply, self.resp_version))
         self._work_since_yield += len(data)
 
@@ -236,13 +236,13 @@ class RedisConnection(BaseMessagingConnection[RedisError]):
     async def run_queued_commands(self, commands: list[QueuedCommand]) -> None:
         self._output.add(b"*%d\r\n" % len(commands))
         self.is_in_exec = True
-        for step in split_into_steps(commands, self.commands):
-            if len(step) > 1 and (bundle := CommitBundle(self.session)).is_atomic:
+        for step in group_into_atomic_steps(commands, self.commands):
+            if len(step) > 1 and (bundle := CommitBundle(self.session)).supports_atomic_acks:
                 await self._run_as_transaction(bundle, step)
                 continue
             for name, arguments in step:
                 await self._start_command(self.commands[name], arguments)
-                await self._yield_if_due()
+                await self._yield_to_event_loop_if_due()
         await self._send_pending_replies()
         self.is_in_exec = False
         self._output.call_when_writable(self._send_messages_unless_in_exec)
@@ -260,7 +260,7 @@ class RedisConnection(BaseMessagingConnection[RedisError]):
             replies.append(
                 None if name == PUBLISH else await self._run_handler(self.commands[name], arguments)
             )
-            await self._yield_if_due()
+            await self._yield_to_event_loop_if_due()
         self.bundle = None
         errors = (each for each in replies if isinstance(each, RedisError))
         failure = next((each for each in errors if each.code is not Reason.INVALID_REQUEST), None)
@@ -279,12 +279,12 @@ class RedisConnection(BaseMessagingConnection[RedisError]):
         await self._send_pending_replies()
 
     def call_when_writable(self, source: Callable[[], None]) -> None:
-        self._message_source = source
+        self._send_pubsub_messages = source
         self._output.call_when_writable(self._send_messages_unless_in_exec)
 
     def _send_messages_unless_in_exec(self) -> None:
-        if self._message_source is not None and not self.is_in_exec:
-            self._message_source()
+        if self._send_pubsub_messages is not None and not self.is_in_exec:
+            self._send_pubsub_messages()
 
     async def log_in(self, user: str = "", secret: str | None = None) -> None:
         if secret is None and self.must_log_in:
@@ -298,7 +298,7 @@ class RedisConnection(BaseMessagingConnection[RedisError]):
                 raise
             raise RedisError(f"{_WRONG_PASSWORD} ({error.message})", error.reason) from None
         await self._switch_session(vhost, self._login.session.user, is_implicit=secret is None)
-        self._has_used_secret = bool(secret and self._user)
+        self._has_logged_in_with_secret = bool(secret and self._user)
 
     async def _switch_session(self, vhost: str, user: str, *, is_implicit: bool) -> None:
         """After a login, replace the messaging session with one for this user and virtual host.
@@ -331,11 +331,11 @@ class RedisConnection(BaseMessagingConnection[RedisError]):
 
     def reset(self) -> None:
         self._close_session()
-        self.resp_version, self.must_log_in = 2, self.must_log_in or self._has_used_secret
+        self.resp_version, self.must_log_in = 2, self.must_log_in or self._has_logged_in_with_secret
         self.details |= {"protocol": "Redis RESP2", "name": ""}
 
     def _close_session(self) -> None:
-        self._release_adapter_state()
+        self._release_protocol_state()
         session = self._session
         self._session = None
         if session is not None:
@@ -343,9 +343,9 @@ class RedisConnection(BaseMessagingConnection[RedisError]):
 
     # The base class calls these methods.
 
-    def _release_adapter_state(self) -> None:
+    def _release_protocol_state(self) -> None:
         self._pending_replies = []
-        self._message_source = None
+        self._send_pubsub_messages = None
         self.bundle = None
         self.subscription_count = 0
         while self._states:

@@ -26,8 +26,8 @@ from streamlog.protocols.redis.commands import (
     DeferredReply,
     RedisCommand,
     RedisCommandContext,
-    display_text,
     parse_integer,
+    to_printable_text,
 )
 from streamlog.protocols.redis.resp import NULL_ARRAY, OK, RedisError, Reply
 from streamlog.protocols.redis.streams import entry_reply, find_stream, parse_id, parse_range
@@ -65,13 +65,17 @@ def _with_missing_group_reply(run: _Handler, no_group: str | int, no_key: str = 
             answer = no_key if no_key and not missing.has_stream else no_group
             if isinstance(answer, int):
                 return answer
-            why = answer.format(key=display_text(missing.key), group=display_text(missing.name))
+            why = answer.format(
+                key=to_printable_text(missing.key), group=to_printable_text(missing.name)
+            )
             raise RedisError(why) from None
 
     return handler
 
 
-def _stream_group(client: RedisCommandContext, key: bytes, name: bytes) -> StreamGroupHandle:
+def _consumer_group_handle(
+    client: RedisCommandContext, key: bytes, name: bytes
+) -> StreamGroupHandle:
     return StreamGroupHandle(
         client.session.core, client.session.streams, client.session.guard, key, name
     )
@@ -80,45 +84,49 @@ def _stream_group(client: RedisCommandContext, key: bytes, name: bytes) -> Strea
 def _bad_option_error(option: bytes, otherwise: str = SYNTAX_ERROR) -> RedisError:
     is_known = option.upper() in (b"ENTRIESREAD", b"FORCE", b"LASTID", b"CLAIM")
     return RedisError(
-        f"ERR the option {display_text(option)} is not supported" if is_known else otherwise
+        f"ERR the option {to_printable_text(option)} is not supported" if is_known else otherwise
     )
 
 
 # Managing groups.
 
 
-def _parse_group_position(word: bytes, options: list[bytes]) -> EntryId | None:
+def _parse_last_delivered_id(word: bytes, options: list[bytes]) -> EntryId | None:
     if options:
         raise _bad_option_error(options[0])
     return None if word == b"$" else parse_id(word)
 
 
 async def _handle_xgroup_create(client: RedisCommandContext, words: list[bytes]) -> Reply:
-    after = _parse_group_position(
+    after = _parse_last_delivered_id(
         words[2], [each for each in words[3:] if each.upper() != b"MKSTREAM"]
     )
     await find_stream(client, words[0], "take from")
-    if not await _stream_group(client, *words[:2]).create(after, makes_stream=len(words) > 3):
+    if not await _consumer_group_handle(client, *words[:2]).create(
+        after, makes_stream=len(words) > 3
+    ):
         raise RedisError("BUSYGROUP Consumer Group name already exists")
     return OK
 
 
 async def _handle_xgroup_setid(client: RedisCommandContext, words: list[bytes]) -> Reply:
-    await _stream_group(client, *words[:2]).set_id(_parse_group_position(words[2], words[3:]))
+    await _consumer_group_handle(client, *words[:2]).set_id(
+        _parse_last_delivered_id(words[2], words[3:])
+    )
     return OK
 
 
 async def _handle_xgroup_destroy(client: RedisCommandContext, words: list[bytes]) -> Reply:
-    await _stream_group(client, *words).destroy()
+    await _consumer_group_handle(client, *words).destroy()
     return 1
 
 
 async def _handle_xgroup_createconsumer(client: RedisCommandContext, words: list[bytes]) -> Reply:
-    return await _stream_group(client, *words[:2]).add_consumer(words[2])
+    return await _consumer_group_handle(client, *words[:2]).add_consumer(words[2])
 
 
 async def _handle_xgroup_delconsumer(client: RedisCommandContext, words: list[bytes]) -> Reply:
-    return await _stream_group(client, *words[:2]).delete_consumer(words[2])
+    return await _consumer_group_handle(client, *words[:2]).delete_consumer(words[2])
 
 
 # Reading, claiming and acknowledging.
@@ -179,7 +187,7 @@ async def _handle_xreadgroup(client: RedisCommandContext, words: list[bytes]) ->
         if (block_ms := parse_integer(word, "ERR timeout is not an integer or out of range")) < 0:
             raise RedisError("ERR timeout is negative")
         until_s = now_s() + (block_ms / 1_000 or inf)
-    changed = groups = [_stream_group(client, key, name) for key in keys]
+    changed = groups = [_consumer_group_handle(client, key, name) for key in keys]
     after = {g: parse_id(word) for g, word in zip(groups, ids, strict=True) if word != b">"}
     found: dict[StreamGroupHandle, list[StreamEntry]] = {}
     async with _open_group_reader(client, consumer) as reading:
@@ -219,8 +227,8 @@ async def _handle_xautoclaim(client: RedisCommandContext, words: list[bytes]) ->
         elif (count := parse_integer(value, "ERR COUNT must be > 0")) < 1:
             raise RedisError("ERR COUNT must be > 0")
     async with _open_group_reader(client, words[2]) as reading:
-        found, first = await reading.claim_from(
-            _stream_group(client, *words[:2]), first, count, claim
+        found, first = await reading.auto_claim(
+            _consumer_group_handle(client, *words[:2]), first, count, claim
         )
     return [
         bytes(first),
@@ -239,9 +247,12 @@ async def _handle_xclaim(client: RedisCommandContext, words: list[bytes]) -> Rep
             claim = claim._replace(ids_only=True)
             continue
         if option not in (b"IDLE", b"TIME", b"RETRYCOUNT"):
-            raise _bad_option_error(word, f"ERR Unrecognized XCLAIM option '{display_text(word)}'")
+            raise _bad_option_error(
+                word, f"ERR Unrecognized XCLAIM option '{to_printable_text(word)}'"
+            )
         value = parse_integer(
-            next(options, b""), f"ERR Invalid {display_text(option)} option argument for XCLAIM"
+            next(options, b""),
+            f"ERR Invalid {to_printable_text(option)} option argument for XCLAIM",
         )
         if option == b"RETRYCOUNT":
             claim = claim._replace(deliveries=min(value, _COUNT_MAX) if value >= 0 else None)
@@ -249,13 +260,13 @@ async def _handle_xclaim(client: RedisCommandContext, words: list[bytes]) -> Rep
             idle_ms = value if option == b"IDLE" else client.session.core.clock.wall_ms() - value
             claim = claim._replace(idle_ms=max(0, idle_ms))
     async with _open_group_reader(client, words[2]) as reading:
-        found = await reading.claim(_stream_group(client, *words[:2]), ids, claim)
+        found = await reading.claim(_consumer_group_handle(client, *words[:2]), ids, claim)
     return _entries_reply(found, ids_only=claim.ids_only)
 
 
 async def _handle_xack(client: RedisCommandContext, words: list[bytes]) -> DeferredReply | int:
     """Handle XACK. The work begins at once, so that pipelined acknowledgements share a commit."""
-    group = _stream_group(client, *words[:2])
+    group = _consumer_group_handle(client, *words[:2])
     ids = list(map(parse_id, words[2:]))
     if client.bundle:
         try:
@@ -293,7 +304,7 @@ def _format_entry_id(stored: Any) -> bytes:
 
 
 async def _handle_xpending(client: RedisCommandContext, words: list[bytes]) -> Reply:
-    group = _stream_group(client, *words[:2])
+    group = _consumer_group_handle(client, *words[:2])
     rest = words[2:]
     idle_ms = 0
     if not rest:
@@ -332,11 +343,11 @@ async def _handle_xinfo_groups(client: RedisCommandContext, words: list[bytes]) 
 async def _handle_xinfo_consumers(client: RedisCommandContext, words: list[bytes]) -> Reply:
     return [
         {"name": h.name, "pending": h.pending, "idle": h.idle_ms, "inactive": h.inactive_ms}
-        for h in (await _stream_group(client, *words).describe()).holders
+        for h in (await _consumer_group_handle(client, *words).describe()).holders
     ]
 
 
-def _xgroup_command(
+def _define_xgroup_command(
     run: _Handler, arity: int, no_group: str | int = _NO_GROUP_ERROR
 ) -> RedisCommand:
     return RedisCommand(
@@ -348,11 +359,11 @@ def _xgroup_command(
 
 
 COMMANDS: Final = {
-    "xgroup|create": _xgroup_command(_handle_xgroup_create, -5),
-    "xgroup|setid": _xgroup_command(_handle_xgroup_setid, -5),
-    "xgroup|destroy": _xgroup_command(_handle_xgroup_destroy, 4, no_group=0),
-    "xgroup|createconsumer": _xgroup_command(_handle_xgroup_createconsumer, 5),
-    "xgroup|delconsumer": _xgroup_command(_handle_xgroup_delconsumer, 5),
+    "xgroup|create": _define_xgroup_command(_handle_xgroup_create, -5),
+    "xgroup|setid": _define_xgroup_command(_handle_xgroup_setid, -5),
+    "xgroup|destroy": _define_xgroup_command(_handle_xgroup_destroy, 4, no_group=0),
+    "xgroup|createconsumer": _define_xgroup_command(_handle_xgroup_createconsumer, 5),
+    "xgroup|delconsumer": _define_xgroup_command(_handle_xgroup_delconsumer, 5),
     "xreadgroup": RedisCommand(
         _with_missing_group_reply(
             _handle_xreadgroup, f"{_NO_KEY_OR_GROUP_ERROR} in XREADGROUP with GROUP option"

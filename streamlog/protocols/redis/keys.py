@@ -23,7 +23,7 @@ async def _type_of(client: RedisCommandContext, key: bytes) -> str:
     if await session.lists.exists(key):
         session.guard.check("look at", QUEUE, name)
         return "list"
-    is_stream = await session.streams.exists_now(key)
+    is_stream = await session.streams.exists_in_latest_metadata(key)
     if is_stream or not session.guard.is_allowed("look at", QUEUE, name):
         session.streams.check_visible(key)
     return "stream" if is_stream else "none"

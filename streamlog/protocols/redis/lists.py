@@ -39,7 +39,9 @@ async def _checked_list_name(client: RedisCommandContext, key: bytes, verb: str)
     lists.queues.check(name := decode_utf8(key, "key"), verb)
     if streams.exists(key):
         is_declared = (queue := lists.queues.get(name)) and not queue.ends_when_empty
-        if not (is_declared or await lists.exists(key)) and await streams.exists_now(key):
+        if not (is_declared or await lists.exists(key)) and await streams.exists_in_latest_metadata(
+            key
+        ):
             raise RedisError(WRONG_TYPE_ERROR)
     return name
 

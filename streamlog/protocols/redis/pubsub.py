@@ -38,13 +38,16 @@ class RedisSubscriptions:
 
     def __init__(self, client: RedisCommandContext) -> None:
         self.deliveries = LiveMessageSender(
-            client.session, client.call_when_writable, partial(_deliver, client)
+            client.session, client.call_when_writable, partial(_send_to_subscriber, client)
         )
         self.subscriber = self.deliveries.subscriber
-        self.by_kind_and_name: dict[str, dict[bytes, LiveSubscription]] = {EXACT: {}, GLOB: {}}
+        self.subscriptions_by_kind_and_name: dict[str, dict[bytes, LiveSubscription]] = {
+            EXACT: {},
+            GLOB: {},
+        }
 
 
-def _deliver(
+def _send_to_subscriber(
     client: RedisCommandContext, subscription: LiveSubscription, message: DecodedMessage
 ) -> bool:
     if not isinstance(subscription.tag, bytes):  # Its command failed at a later channel.
@@ -52,16 +55,20 @@ def _deliver(
     if (rest := message.encoded.get("redis")) is None:
         rest = encode(message.envelope.routing_key, 2) + encode(message.body, 2)
         message.encoded["redis"] = rest
-    return client.output.add_shared_body(_as_push(client, subscription.tag), rest)
+    return client.output.add_shared_body(_to_push_type_if_resp3(client, subscription.tag), rest)
 
 
-def _as_push(client: RedisCommandContext, array: bytes) -> bytes:
+def _to_push_type_if_resp3(client: RedisCommandContext, array: bytes) -> bytes:
     return b">" + array[1:] if client.resp_version == 3 else array
 
 
-def _send_confirmation(client: RedisCommandContext, what: str, name: bytes | None) -> None:
+def _send_subscription_confirmation(
+    client: RedisCommandContext, what: str, name: bytes | None
+) -> None:
     client.output.add(
-        _as_push(client, encode([what, name, client.subscription_count], client.resp_version))
+        _to_push_type_if_resp3(
+            client, encode([what, name, client.subscription_count], client.resp_version)
+        )
     )
 
 
@@ -71,7 +78,7 @@ async def _handle_subscribe(kind: str, client: RedisCommandContext, names: list[
     with state.deliveries.paused():
         try:
             async for name in _iterate_with_pauses(names):
-                if name not in added and name not in state.by_kind_and_name[kind]:
+                if name not in added and name not in state.subscriptions_by_kind_and_name[kind]:
                     added[name] = state.subscriber.subscribe(kind, _parse_channel_name(name))
         except (RedisError, StreamlogError):
             async for each in _iterate_with_pauses(added.values()):
@@ -81,9 +88,11 @@ async def _handle_subscribe(kind: str, client: RedisCommandContext, names: list[
         async for name in _iterate_with_pauses(names):
             if (new := added.pop(name, None)) is not None:
                 new.tag = _message_prefix(kind, name)
-                state.by_kind_and_name[kind][name] = new
+                state.subscriptions_by_kind_and_name[kind][name] = new
                 client.subscription_count += 1
-            _send_confirmation(client, f"{_COMMAND_PREFIX_BY_KIND[kind]}subscribe", name)
+            _send_subscription_confirmation(
+                client, f"{_COMMAND_PREFIX_BY_KIND[kind]}subscribe", name
+            )
     return NO_REPLY
 
 
@@ -96,9 +105,9 @@ def _message_prefix(kind: str, name: bytes) -> bytes:
 async def _handle_unsubscribe(kind: str, client: RedisCommandContext, names: list[bytes]) -> Reply:
     state = client.get_or_create_state(RedisSubscriptions)
     what = f"{_COMMAND_PREFIX_BY_KIND[kind]}unsubscribe"
-    named = state.by_kind_and_name[kind]
+    named = state.subscriptions_by_kind_and_name[kind]
     if not (names := names or list(named)):
-        _send_confirmation(client, what, None)
+        _send_subscription_confirmation(client, what, None)
     async for name in _iterate_with_pauses(names):
         if name in named:
             state.subscriber.unsubscribe(named[name])
@@ -107,7 +116,7 @@ async def _handle_unsubscribe(kind: str, client: RedisCommandContext, names: lis
     async for name in _iterate_with_pauses(names):
         if named.pop(name, None) is not None:
             client.subscription_count -= 1
-        _send_confirmation(client, what, name)
+        _send_subscription_confirmation(client, what, name)
     return NO_REPLY
 
 
@@ -119,7 +128,7 @@ class _RedisPublisher:
         listener = PublishOnlyListener(
             lambda numbers, why: refusals.update(dict.fromkeys(numbers, why))
         )
-        self._refusals = refusals
+        self._error_by_message_number = refusals
         self._subscriber = client.get_or_create_state(RedisSubscriptions).subscriber
         self._publisher = client.session.open_channel(listener).publisher
         self._previous_channel: bytes | None = None
@@ -140,7 +149,7 @@ class _RedisPublisher:
 
     async def _reply_when_stored(self, number: int, receivers: int) -> Reply:
         await self._publisher.wait_until_stored()
-        refusal = self._refusals.pop(number, None)
+        refusal = self._error_by_message_number.pop(number, None)
         return receivers if refusal is None else RedisError.from_error(refusal)
 
 

@@ -125,7 +125,7 @@ class RespDecoder:
 
     def __init__(self) -> None:
         self._words: list[bytes] = []
-        self._expected_word_count = self._searched_bytes = 0
+        self._expected_argument_count = self._searched_bytes = 0
         self.held_bytes = 0
         """The memory of the arguments that were parsed so far for an incomplete command."""
 
@@ -135,7 +135,7 @@ class RespDecoder:
         The list is empty for a blank command. Return None if the command has not arrived completely.
         Raises RedisError.
         """
-        if not self._expected_word_count:
+        if not self._expected_argument_count:
             if not buffer.startswith(b"*"):
                 return self._take_inline_command(buffer)
             if (head := _match_length_line(buffer, "multibulk")) is None:
@@ -143,10 +143,10 @@ class RespDecoder:
             if (count := int(head[1])) > limits.arguments:
                 why = f"{count:,} arguments exceed the limit of {limits.arguments:,}"
                 raise _protocol_error(f"{limits.error_adjective} multibulk length: {why}")
-            self._expected_word_count = max(0, count)
+            self._expected_argument_count = max(0, count)
             del buffer[: head.end()]
         words = self._words
-        while len(words) < self._expected_word_count:
+        while len(words) < self._expected_argument_count:
             if buffer and not buffer.startswith(b"$"):
                 raise _protocol_error(f"expected '$', got {chr(buffer[0])!a}")
             if (head := _match_length_line(buffer, "bulk")) is None:
@@ -167,7 +167,7 @@ class RespDecoder:
             self.held_bytes += ARGUMENT_OVERHEAD_BYTES + size
             del buffer[: stop + 2]
         self._words = []
-        self._expected_word_count = 0
+        self._expected_argument_count = 0
         self.held_bytes = 0
         return words
 

@@ -10,8 +10,8 @@ from streamlog.protocols.redis.commands import (
     SYNTAX_ERROR,
     RedisCommand,
     RedisCommandContext,
-    display_text,
     parse_integer,
+    to_printable_text,
     wrong_arity_error,
 )
 from streamlog.protocols.redis.pubsub import RedisSubscriptions
@@ -50,11 +50,11 @@ async def _handle_hello(client: RedisCommandContext, arguments: list[bytes]) -> 
                 credentials = [user, secret]
                 at = at + 3
             case b"setname", word, *_:
-                name = _parse_client_label(word, "Client names")
+                name = _parse_client_name_or_info(word, "Client names")
                 at = at + 2
             case _:
                 raise RedisError(
-                    f"ERR Syntax error in HELLO option '{display_text(arguments[at])}'"
+                    f"ERR Syntax error in HELLO option '{to_printable_text(arguments[at])}'"
                 )
     await _log_in(client, credentials)
     client.resp_version = version
@@ -116,7 +116,7 @@ async def _handle_info(_: RedisCommandContext, arguments: list[bytes]) -> Reply:
         "Replication": "role:master connected_slaves:0",
         "Cluster": "cluster_enabled:0",
     }
-    wanted = {display_text(each).title() for each in arguments}
+    wanted = {to_printable_text(each).title() for each in arguments}
     return verbatim_reply(
         "\r\n".join(
             "\r\n".join([f"# {name}", *fields.split(), ""])
@@ -126,7 +126,7 @@ async def _handle_info(_: RedisCommandContext, arguments: list[bytes]) -> Reply:
     )
 
 
-def _parse_client_label(word: bytes, what: str) -> str:
+def _parse_client_name_or_info(word: bytes, what: str) -> str:
     if len(word) > NAME_BYTES_MAX:
         raise RedisError(f"ERR {what} may have {NAME_BYTES_MAX} bytes, not {len(word):,}")
     if not re.fullmatch(rb"[!-~]*", word):
@@ -143,7 +143,7 @@ async def _handle_client_getname(client: RedisCommandContext, _: list[bytes]) ->
 
 
 async def _handle_client_setname(client: RedisCommandContext, arguments: list[bytes]) -> Reply:
-    client.details["name"] = _parse_client_label(arguments[0], "Client names")
+    client.details["name"] = _parse_client_name_or_info(arguments[0], "Client names")
     return OK
 
 
@@ -153,11 +153,11 @@ def _client_library_info(client: RedisCommandContext) -> dict[str, str]:
 
 
 async def _handle_client_setinfo(client: RedisCommandContext, arguments: list[bytes]) -> Reply:
-    if (option := display_text(arguments[0])).lower() not in (
+    if (option := to_printable_text(arguments[0])).lower() not in (
         library := _client_library_info(client)
     ):
         raise RedisError(f"ERR Unrecognized option '{option}'")
-    library[option.lower()] = _parse_client_label(arguments[1], option)
+    library[option.lower()] = _parse_client_name_or_info(arguments[1], option)
     client.details["client"] = " ".join(library.values()).rstrip()
     return OK
 
@@ -188,7 +188,9 @@ async def _handle_command_count(client: RedisCommandContext, _: list[bytes]) -> 
 async def _handle_command_info(client: RedisCommandContext, arguments: list[bytes]) -> Reply:
     if len(arguments) > (most := 2 * len(client.commands)):
         raise RedisError(f"ERR COMMAND INFO takes at most {most} names, not {len(arguments):,}")
-    names = [display_text(each).lower() for each in arguments] or _top_level_command_names(client)
+    names = [to_printable_text(each).lower() for each in arguments] or _top_level_command_names(
+        client
+    )
     return [_describe_command(client, each) for each in names]
 
 

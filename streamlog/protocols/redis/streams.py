@@ -28,8 +28,8 @@ from streamlog.protocols.redis.commands import (
     DeferredReply,
     RedisCommand,
     RedisCommandContext,
-    display_text,
     parse_integer,
+    to_printable_text,
     wrong_arity_error,
 )
 from streamlog.protocols.redis.resp import NULL_ARRAY, EncodedReply, RedisError, Reply
@@ -126,7 +126,7 @@ def _parse_trim_options(words: list[bytes]) -> tuple[StreamTrim | None, bool, li
             may_create = False
         elif option in (b"DELREF", b"ACKED"):
             raise RedisError(
-                f"ERR {display_text(option)} is not supported: trimming works as with KEEPREF"
+                f"ERR {to_printable_text(option)} is not supported: trimming works as with KEEPREF"
             )
         elif option != b"KEEPREF":
             break
@@ -154,7 +154,7 @@ async def _handle_xadd(client: RedisCommandContext, words: list[bytes]) -> Defer
     if rest and rest[0] != b"*":
         parse_id(rest[0].removesuffix(b"-*"))
         raise RedisError(
-            f"ERR the explicit ID {display_text(rest[0])} is not supported: use * instead"
+            f"ERR the explicit ID {to_printable_text(rest[0])} is not supported: use * instead"
         )
     if len(rest) < 3 or not len(rest) % 2:
         raise wrong_arity_error("xadd")
@@ -280,7 +280,7 @@ async def _handle_xinfo_stream(client: RedisCommandContext, words: list[bytes]) 
             raise RedisError("ERR no such key")
         if words[1:]:
             raise RedisError(
-                f"ERR XINFO STREAM supports no options, such as '{display_text(words[1])}'"
+                f"ERR XINFO STREAM supports no options, such as '{to_printable_text(words[1])}'"
             )
         bounds = await stream.read_bounds()
         first = await reading.read_entries(stream, bounds, 1)

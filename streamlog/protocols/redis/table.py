@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from streamlog.protocols.redis import batches, groups, keys, lists, pubsub, server, streams
-from streamlog.protocols.redis.commands import RedisCommand, display_text, wrong_arity_error
+from streamlog.protocols.redis.commands import RedisCommand, to_printable_text, wrong_arity_error
 from streamlog.protocols.redis.resp import RedisError
 
 COMMANDS: Final[dict[str, RedisCommand]] = {
@@ -25,19 +25,19 @@ def find_command(words: list[bytes]) -> tuple[str, list[bytes]]:
 
     Return its key in COMMANDS, such as "xgroup|create", and the arguments after its name.
     """
-    name = first = display_text(words[0]).lower()
+    name = first = to_printable_text(words[0]).lower()
     if first in _COMMANDS_WITH_SUBCOMMANDS and len(words) > 1:
-        if (name := f"{first}|{display_text(words[1]).lower()}") not in COMMANDS:
+        if (name := f"{first}|{to_printable_text(words[1]).lower()}") not in COMMANDS:
             known = [each.partition("|")[2] for each in COMMANDS if each.startswith(f"{first}|")]
             hint = f"{first.upper()} supports {', '.join(sorted(known)).upper()}"
-            raise RedisError(f"ERR unknown subcommand '{display_text(words[1])}'. {hint}.")
+            raise RedisError(f"ERR unknown subcommand '{to_printable_text(words[1])}'. {hint}.")
     elif first in _COMMANDS_WITH_SUBCOMMANDS and first not in COMMANDS:
         raise wrong_arity_error(first)
     elif first in lists.UNSUPPORTED_COMMANDS:
         raise RedisError(f"ERR {first.upper()} is not supported, {lists.WHY_UNSUPPORTED}")
     elif first not in COMMANDS or "|" in first:
         raise RedisError(
-            f"ERR unknown command '{display_text(words[0])}', streamlog is not a key-value store. It serves"
+            f"ERR unknown command '{to_printable_text(words[0])}', streamlog is not a key-value store. It serves"
             " pub/sub, lists as queues, and streams. COMMAND LIST shows its commands."
         )
     if len(words) != (arity := COMMANDS[name].arity) and not 0 < -arity <= len(words):

@@ -37,7 +37,7 @@ from streamlog.protocols.amqp1.errors import (
     limit_exceeded_error,
     unsupported_error,
 )
-from streamlog.protocols.amqp1.frames import Composite, encode_full_frame
+from streamlog.protocols.amqp1.frames import Composite, encode_frame_with_all_fields
 from streamlog.protocols.amqp1.window import Amqp1ConnectionContext
 from streamlog.protocols.connections import ConnectionTracker
 from streamlog.protocols.messaging.errors import HangUp
@@ -97,20 +97,20 @@ class ServiceBusConnection(Amqp1Connection):
     _protocol = SERVICE
     _mechanisms = ("MSSBCBS", "PLAIN", "ANONYMOUS")
     _capabilities = ()
-    _encode_frame = staticmethod(encode_full_frame)
+    _encode_frame = staticmethod(encode_frame_with_all_fields)
 
     def __init__(self, resources: MessagingResources, stream: ByteStream) -> None:
         super().__init__(resources, stream)
         self._client: Amqp1ConnectionContext | None = None
-        self._details: dict[str, str] = {}
-        self._scopes: SignatureScopes | None = None
+        self._client_details: dict[str, str] = {}
+        self._signature_scopes: SignatureScopes | None = None
         """The connection's signatures, or None if its login is not a signature."""
-        self._awaits_token = False
+        self._logs_in_with_cbs_token = False
         self._frame_count = 0
         self._idle_timeout_ms = IDLE_TIMEOUT_MS
 
     async def _run_handshake(self) -> Composite:
-        await self._fill_or_hang_up(8)
+        await self._wait_for_bytes_or_hang_up(8)
         if self._stream.buffer.startswith((b"GET /", b"PUT /", b"POST /", b"DELETE /")):
             self._output.add(_HTTP_REFUSAL % (len(_HTTP_REFUSAL_BODY), _HTTP_REFUSAL_BODY))
             with suppress(TimeoutError):
@@ -119,19 +119,19 @@ class ServiceBusConnection(Amqp1Connection):
         return await super()._run_handshake()
 
     async def _log_in_as_guest(self) -> None:
-        self._awaits_token = self._resources.settings.current.authentication != "off"
-        if not self._awaits_token:
+        self._logs_in_with_cbs_token = self._resources.settings.current.authentication != "off"
+        if not self._logs_in_with_cbs_token:
             await super()._log_in_as_guest()
 
     async def _set_up_client_session(
         self, client: Amqp1ConnectionContext, frame: Composite
     ) -> None:
-        self._client, self._details = client, connection_details("Service Bus", frame)
-        if not self._awaits_token:
+        self._client, self._client_details = client, connection_details("Service Bus", frame)
+        if not self._logs_in_with_cbs_token:
             await self._open_client_session(client)
 
     async def _open_client_session(self, client: Amqp1ConnectionContext) -> None:
-        client.session = await self._open_session(DEFAULT_VHOST, self._details)
+        client.session = await self._open_session(DEFAULT_VHOST, self._client_details)
         client.session.core.require_version("Service Bus clients", VERSION_WITH_STREAMS)
         client.endpoints, client.user = (
             ImplicitDestinations(client.session),
@@ -180,10 +180,12 @@ class ServiceBusConnection(Amqp1Connection):
         if not isinstance(body, dict):
             raise argument_error(f"the body of {operation} must be a map")
         entity = address.removesuffix(MANAGEMENT_SUFFIX)
-        receivers = [link for each in self._bus_sessions() for link in each.receivers_of(entity)]
+        receivers = [
+            link for each in self._service_bus_amqp_sessions() for link in each.receivers_of(entity)
+        ]
         return await OPERATIONS[operation](ManagementRequest(self._client, entity, body, receivers))
 
-    def _bus_sessions(self) -> list[ServiceBusSession]:
+    def _service_bus_amqp_sessions(self) -> list[ServiceBusSession]:
         return [each for each in self._sessions.values() if isinstance(each, ServiceBusSession)]
 
     # Tokens.
@@ -202,14 +204,14 @@ class ServiceBusConnection(Amqp1Connection):
                 raise
         elif isinstance(credential, str) and login.session.user:
             await login.authenticate(credential)
-            self._scopes = None
+            self._signature_scopes = None
             if login.roles != roles:  # The core's session keeps the roles with which it was opened.
                 self._ask_to_reconnect("the new token has other roles")
-        elif isinstance(credential, SharedAccessSignature) and self._scopes is not None:
-            if credential.key_id != self._scopes.key_id:
+        elif isinstance(credential, SharedAccessSignature) and self._signature_scopes is not None:
+            if credential.key_id != self._signature_scopes.key_id:
                 raise self._ask_to_reconnect("the new token is signed with another key")
             await self._add_signature(credential)
-        elif credential and self._awaits_token and not login.session.user:
+        elif credential and self._logs_in_with_cbs_token and not login.session.user:
             why = "the connection began without a login; use a new connection for this token"
             raise Amqp1Error(Amqp1Condition.UNAUTHORIZED_ACCESS, why)
 
@@ -226,9 +228,9 @@ class ServiceBusConnection(Amqp1Connection):
         scope = scope_of(signature)
         with _with_login_advice():
             await self._login.authenticate_signature(signature)
-        if self._scopes is None:
-            self._scopes = SignatureScopes(signature.key_id)
-        self._scopes.add(scope, signature.expires_at_ms)
+        if self._signature_scopes is None:
+            self._signature_scopes = SignatureScopes(signature.key_id)
+        self._signature_scopes.add(scope, signature.expires_at_ms)
 
     def _ask_to_reconnect(self, why: str) -> Amqp1Error:
         self.end(error := Amqp1Error(Amqp1Condition.CONNECTION_FORCED, f"{why}; connect again"))
@@ -239,29 +241,35 @@ class ServiceBusConnection(Amqp1Connection):
         if self.must_log_in:
             why = f"the cluster is secured, so first send a token to {CBS_ADDRESS}"
             raise Amqp1Error(Amqp1Condition.UNAUTHORIZED_ACCESS, why)
-        if self._scopes is not None and not self._scopes.covers(address, self._wall_ms()):
+        if self._signature_scopes is not None and not self._signature_scopes.covers(
+            address, self._wall_ms()
+        ):
             why = f"no signature covers {address!a:.260}; send one whose sr names it or its parent"
-            self._login.session.audit_refusal("access_denied", f"/{self.metric_method}", why)
+            self._login.session.audit_refusal("access_denied", f"/{self.metrics_method_label}", why)
             raise Amqp1Error(Amqp1Condition.UNAUTHORIZED_ACCESS, why)
 
     def check_timeouts(self, now_ms: float) -> None:
         super().check_timeouts(now_ms)
-        scopes = self._scopes
+        scopes = self._signature_scopes
         if scopes is not None and self._session and scopes.drop_expired(wall_ms := self._wall_ms()):
             used = (
-                address for each in self._bus_sessions() for address in each.protected_addresses()
+                address
+                for each in self._service_bus_amqp_sessions()
+                for address in each.addresses_requiring_token()
             )
             if not (scopes and all(scopes.covers(each, wall_ms) for each in used)):
                 why = f"a signature of the API key {scopes.key_id} has expired"
-                self._login.session.audit_refusal("login_refused", f"/{self.metric_method}", why)
+                self._login.session.audit_refusal(
+                    "login_refused", f"/{self.metrics_method_label}", why
+                )
                 self._ask_to_reconnect(why)
 
     def _wall_ms(self) -> float:
         assert self._session is not None
         return self._session.core.clock.wall_ms()
 
-    def _release_adapter_state(self) -> None:
-        super()._release_adapter_state()
+    def _release_protocol_state(self) -> None:
+        super()._release_protocol_state()
         self._client = None
 
 

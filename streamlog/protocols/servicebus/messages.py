@@ -14,8 +14,8 @@ from streamlog.protocols.amqp1.errors import unsupported_error
 from streamlog.protocols.amqp1.frames import SERIAL_MASK, build_composite
 from streamlog.protocols.amqp1.messages import (
     DEFAULT_PRIORITY,
-    encode_head_sections,
-    restore_original,
+    encode_metadata_sections,
+    restore_original_message,
     sections_from_envelope,
     to_envelope_and_body,
     to_property_value,
@@ -52,7 +52,7 @@ _DEAD_LETTER_CAUSES: Final = {
 _DEATH_HEADERS: Final = ("x-death", "x-first-death-", "x-last-death-")
 
 
-def to_core_session_name(session_id: str | None) -> str | None:
+def to_stored_session_id(session_id: str | None) -> str | None:
     """Return the name under which a Service Bus session id is stored. The empty id becomes "$empty"."""
     return EMPTY_SESSION_NAME if session_id == "" else session_id
 
@@ -78,15 +78,15 @@ def decode_incoming(
     """
     message = MessageSections(data, may_end_with_annotations=True)
     if (
-        late_at := message.trailing_annotations_at
+        late_at := message.trailing_annotations_start
     ):  # Python's SDK puts the delivery annotations last.
         data = (
-            data[: message.forwarded_sections_at]
+            data[: message.consumer_sections_start]
             + data[late_at:]
-            + data[message.forwarded_sections_at : late_at]
+            + data[message.consumer_sections_start : late_at]
         )
         message = MessageSections(data)
-    message.forwarded_sections_at = (
+    message.consumer_sections_start = (
         0  # Azure also passes the header and the delivery annotations on.
     )
     envelope, body = to_envelope_and_body(data, message, address, now_ms)
@@ -148,12 +148,12 @@ def encode_outgoing(
     delivery_annotations = dict[Any, Any]()
     is_durable = True
     priority = envelope.properties.get("priority")
-    if original := restore_original(envelope, body):
+    if original := restore_original_message(envelope, body):
         data, message = original
         message_annotations = message.map_sections.get(ANNOTATIONS, {})
         application_properties = message.map_sections.get(APPLICATION_PROPERTIES, {})
         fields = dict(vars(message.properties))
-        rest = data[message.body_at :]
+        rest = data[message.body_start :]
         delivery_annotations = message.map_sections.get(DELIVERY_ANNOTATIONS, {})
         is_durable = message.header.durable
         priority = message.header.priority if priority == DEFAULT_PRIORITY else priority
@@ -194,7 +194,7 @@ def encode_outgoing(
     )  # A message that was received and sent again has its old one.
     if lock:
         delivery_annotations[_LOCK_TOKEN] = UUID(bytes_le=lock.token)
-    head = encode_head_sections(
+    head = encode_metadata_sections(
         message_annotations, {"reply_to_group_id": None} | fields, application_properties
     )
     return (

@@ -76,7 +76,7 @@ async def _peek_messages(request: ManagementRequest) -> Response:
     if count < 1:
         raise argument_error(f"message-count is {count}, but must be at least 1")
     session = request.session
-    session_id = messages.to_core_session_name(request.argument("session-id", str, None))
+    session_id = messages.to_stored_session_id(request.argument("session-id", str, None))
     with translate_missing_entity(request.entity):
         queue = await session.find_queue(request.entity, "take from")
         found = await browse(session, queue.name, min(max(first, 1), 1 << 62), count, session_id)
@@ -87,7 +87,7 @@ async def _peek_messages(request: ManagementRequest) -> Response:
             each.record, each.sequence_number, each.enqueued_at_ms, each.failures
         )
         listed.append({"message": (data := messages.encode_outgoing(stored, ttl_ms))})
-        await request.client.yield_if_due(len(data))
+        await request.client.yield_to_event_loop_if_due(len(data))
     return {"messages": listed} if listed else None
 
 

@@ -50,7 +50,7 @@ class BusReceiverLink(ConsumerLink):
         self._unsent_positions_and_locks: dict[int, tuple[QueuePosition, MessageLock | None]] = {}
         self._queue_ttl_ms: int | None = None
 
-    async def _open_terminus(self, attach: Composite) -> dict[str, Any]:
+    async def _open_source_or_target(self, attach: Composite) -> dict[str, Any]:
         session = self.client.session
         self.is_presettled = attach.snd_settle_mode == 1
         topic = (await session.core.current_topology()).exchange(session.vhost, self.entity)
@@ -104,9 +104,9 @@ class BusReceiverLink(ConsumerLink):
             EnqueuedBusMessage(record, *position, failures), self._queue_ttl_ms, lock
         ), None
 
-    def _settle_in_channel(self, numbers: list[int], outcome: SettleOutcome) -> None:
+    def _settle_in_messaging_core(self, numbers: list[int], outcome: SettleOutcome) -> None:
         for each in numbers:
             self._unsent_positions_and_locks.pop(each, None)
-        super()._settle_in_channel(
+        super()._settle_in_messaging_core(
             [each for each in numbers if each in self.channel.unsettled], outcome
         )

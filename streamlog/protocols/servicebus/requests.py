@@ -20,7 +20,7 @@ from streamlog.protocols.amqp1.errors import (
 )
 from streamlog.protocols.amqp1.frames import Composite
 from streamlog.protocols.amqp1.links import ACCEPTED, Amqp1Link
-from streamlog.protocols.amqp1.messages import encode_head_sections
+from streamlog.protocols.amqp1.messages import encode_metadata_sections
 from streamlog.protocols.amqp1.sections import APPLICATION_PROPERTIES, VALUE, MessageSections
 from streamlog.protocols.amqp1.values import (
     NUMBER_CLASSES,
@@ -110,7 +110,7 @@ class ManagementResponseLink(Amqp1Link):
         self.tag: bytes | None = None
         self._unsent_responses: deque[bytes] = deque()
 
-    async def _open_terminus(self, attach: Composite) -> dict[str, Any]:
+    async def _open_source_or_target(self, attach: Composite) -> dict[str, Any]:
         self.reply_to = getattr(attach.target, "address", None)
         self.is_presettled = attach.snd_settle_mode != 0
         return {"source": attach.source}
@@ -169,8 +169,8 @@ class ManagementRequestLink(BusIncomingLink):
     ) -> None:
         super().__init__(window, handle)
         self._address = address
-        self._links = links
-        self._respond = respond
+        self._session_links = links
+        self._handle_request = respond
 
     async def _handle_message(self, transfer: Composite, data: bytes) -> None:
         if hasattr(transfer.state, "txn_id"):
@@ -182,7 +182,7 @@ class ManagementRequestLink(BusIncomingLink):
         )
         operation = str(request.map_sections.get(APPLICATION_PROPERTIES, {}).get("operation"))
         try:
-            result = await self._respond(self._address, operation, body)
+            result = await self._handle_request(self._address, operation, body)
             status = (
                 self._status_properties(204, "No Content")
                 if result is None
@@ -197,7 +197,9 @@ class ManagementRequestLink(BusIncomingLink):
                 self._status_properties(_STATUS_BY_CONDITION.get(code, 400), str(refusal)),
             )
             status["errorCondition"] = Symbol(code.value)
-        head = encode_head_sections(None, {"correlation_id": request.properties.message_id}, status)
+        head = encode_metadata_sections(
+            None, {"correlation_id": request.properties.message_id}, status
+        )
         responses.send_response(head + encode(DescribedValue(VALUE, result or None)))
         if not transfer.settled:
             self.send_disposition(transfer.delivery_id, transfer.delivery_id, ACCEPTED)
@@ -208,10 +210,10 @@ class ManagementRequestLink(BusIncomingLink):
         return {"statusCode": NUMBER_CLASSES["int32"](code), "statusDescription": text}
 
     def _find_response_link(self, reply_to: str | None) -> ManagementResponseLink:
-        self.client.work_since_yield += len(self._links)
+        self.client.work_since_yield += len(self._session_links)
         found = [
             each
-            for each in self._links.values()
+            for each in self._session_links.values()
             if isinstance(each, ManagementResponseLink)
             and each.address == self._address
             and not each.is_ended
@@ -224,4 +226,4 @@ class ManagementRequestLink(BusIncomingLink):
 
     def release(self, outcome: SettleOutcome) -> None:
         super().release(outcome)
-        self._links = {}  # This breaks a reference cycle.
+        self._session_links = {}  # This breaks a reference cycle.

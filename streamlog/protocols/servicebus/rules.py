@@ -61,7 +61,7 @@ async def _add_rule(request: ManagementRequest) -> Response:
         raise Amqp1Error(Amqp1Condition.ENTITY_ALREADY_EXISTS, why)
     if len(rules) >= RULES_MAX:
         raise limit_exceeded_error(RULES_MAX, "rules for each subscription")
-    arguments = _binding_arguments(_nested_request(request, "rule-description"))
+    arguments = _rule_to_binding_arguments(_nested_map_as_request(request, "rule-description"))
     try:
         compile_binding_filter(serialize_arguments(arguments))
     except StreamlogError as error:
@@ -118,15 +118,15 @@ def _rules_named(rules: list[CatalogBinding], name: str) -> list[CatalogBinding]
     return [each for each in rules if each.key.lower() == name]
 
 
-def _nested_request(request: ManagementRequest, name: str) -> ManagementRequest:
+def _nested_map_as_request(request: ManagementRequest, name: str) -> ManagementRequest:
     return replace(request, body=request.argument(name, dict, {}))
 
 
-def _binding_arguments(rule: ManagementRequest) -> Table:
-    if _nested_request(rule, "sql-rule-action").argument("expression", str, ""):
+def _rule_to_binding_arguments(rule: ManagementRequest) -> Table:
+    if _nested_map_as_request(rule, "sql-rule-action").argument("expression", str, ""):
         raise unsupported_error("rule actions are not supported; add the rule without its action")
-    sql = _nested_request(rule, "sql-filter")
-    correlation = _nested_request(rule, "correlation-filter")
+    sql = _nested_map_as_request(rule, "sql-filter")
+    correlation = _nested_map_as_request(rule, "correlation-filter")
     if bool(sql.body) == bool(correlation.body):
         raise argument_error("a rule needs either a sql-filter or a correlation-filter")
     if sql.body:

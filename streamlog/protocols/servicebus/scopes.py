@@ -41,28 +41,30 @@ class SignatureScopes:
 
     def __init__(self, key_id: str) -> None:
         self.key_id = key_id
-        self._expiries_ms: dict[str, int] = {}
-        self._first_expiry_ms = math.inf
+        self._expiry_ms_by_path: dict[str, int] = {}
+        self._earliest_expiry_ms = math.inf
 
     def __bool__(self) -> bool:
-        return bool(self._expiries_ms)
+        return bool(self._expiry_ms_by_path)
 
     def add(self, scope: str, expires_at_ms: int) -> None:
         """Allow a path until `expires_at_ms`, or extend its expiry. Raises Amqp1Error at SCOPES_MAX."""
-        if scope not in self._expiries_ms and len(self._expiries_ms) >= SCOPES_MAX:
+        if scope not in self._expiry_ms_by_path and len(self._expiry_ms_by_path) >= SCOPES_MAX:
             raise limit_exceeded_error(SCOPES_MAX, "signed resources for a connection")
-        self._expiries_ms[scope] = max(expires_at_ms, self._expiries_ms.get(scope, 0))
-        self._first_expiry_ms = min(self._first_expiry_ms, expires_at_ms)
+        self._expiry_ms_by_path[scope] = max(expires_at_ms, self._expiry_ms_by_path.get(scope, 0))
+        self._earliest_expiry_ms = min(self._earliest_expiry_ms, expires_at_ms)
 
     def covers(self, address: str, now_ms: float) -> bool:
         """Return whether a signature that is still valid allows this address."""
         paths = accumulate(address.split("/"), "{}/{}".format)
-        return any(self._expiries_ms.get(each, 0) > now_ms for each in ("", *paths))
+        return any(self._expiry_ms_by_path.get(each, 0) > now_ms for each in ("", *paths))
 
     def drop_expired(self, now_ms: float) -> bool:
         """Forget the expired signatures. Return False if certainly none has expired, and else True."""
-        if now_ms < self._first_expiry_ms:
+        if now_ms < self._earliest_expiry_ms:
             return False
-        self._expiries_ms = {key: at for key, at in self._expiries_ms.items() if at > now_ms}
-        self._first_expiry_ms = min(self._expiries_ms.values(), default=math.inf)
+        self._expiry_ms_by_path = {
+            key: at for key, at in self._expiry_ms_by_path.items() if at > now_ms
+        }
+        self._earliest_expiry_ms = min(self._expiry_ms_by_path.values(), default=math.inf)
         return True

@@ -63,7 +63,7 @@ async def decode_messages(
             )
         envelope.properties.setdefault("message_id", f"{core.random.getrandbits(128):032x}")
         messages.append((envelope, body))
-        await client.yield_if_due(len(data))
+        await client.yield_to_event_loop_if_due(len(data))
     return messages
 
 
@@ -77,7 +77,7 @@ class BusIncomingLink(IncomingLink):
         await super().handle_attach(frame)
         self._settles_first = True  # Python's SDK asks to settle first, but waits for the node.
 
-    async def _open_terminus(self, attach: Composite) -> dict[str, Any]:
+    async def _open_source_or_target(self, attach: Composite) -> dict[str, Any]:
         return {"target": attach.target, "max_message_size": self.message_bytes_max}
 
 
@@ -91,17 +91,17 @@ class BusSenderLink(BusIncomingLink, NullChannelListener):
 
     def __init__(self, window: SessionWindow, handle: int, entity: str) -> None:
         super().__init__(window, handle)
-        self._entity = entity
+        self._entity_path = entity
         self._address = Address("", entity)
         self.channel = self.client.session.open_channel(self)
-        self._unconfirmed: dict[int, int | None] = {}
+        self._unconfirmed_delivery_ids: dict[int, int | None] = {}
         """The delivery id of each batch that is not stored yet, if it needs an outcome."""
 
-    async def _open_terminus(self, attach: Composite) -> dict[str, Any]:
+    async def _open_source_or_target(self, attach: Composite) -> dict[str, Any]:
         if "com.microsoft:transfer-destination-address" in (attach.properties or {}):
             raise unsupported_error(NO_TRANSACTIONS)
-        self._address = await resolve_destination(self.client, self._entity)
-        return await super()._open_terminus(attach)
+        self._address = await resolve_destination(self.client, self._entity_path)
+        return await super()._open_source_or_target(attach)
 
     async def _handle_message(self, transfer: Composite, data: bytes) -> None:
         if hasattr(transfer.state, "txn_id"):
@@ -114,17 +114,17 @@ class BusSenderLink(BusIncomingLink, NullChannelListener):
         is_delayed = any("delay_ms" in envelope.properties for envelope, _ in messages)
         if not client.session.flow.may_publish:
             await client.session.flow.wait_until_may_publish()
-        with translate_missing_entity(self._entity):
-            if not client.endpoints.is_ready(self._address, is_delayed=is_delayed):
+        with translate_missing_entity(self._entity_path):
+            if not client.endpoints.is_ready_to_publish(self._address, is_delayed=is_delayed):
                 await client.endpoints.prepare(self._address, is_delayed=is_delayed)
             client.endpoints.require_exists(self._address)
         await publisher.publish_atomically(messages)
-        self._unconfirmed[publisher.published_count] = (
+        self._unconfirmed_delivery_ids[publisher.published_count] = (
             None if transfer.settled else transfer.delivery_id
         )
 
     def on_confirmed(self, numbers: range, refusal: StreamlogError | None) -> None:
-        for delivery_id in map(self._unconfirmed.pop, numbers):
+        for delivery_id in map(self._unconfirmed_delivery_ids.pop, numbers):
             if refusal:
                 self.reject(delivery_id, refusal)
             elif delivery_id is not None:

@@ -16,7 +16,7 @@ from streamlog.messaging.session import SettleOutcome
 from streamlog.model.messaging.entities import entity_name
 from streamlog.model.messaging.envelope import TEXT_BYTES_MAX
 from streamlog.model.messaging.values import Table
-from streamlog.protocols.amqp1.consuming import UnsettledDelivery, outcome_of_state
+from streamlog.protocols.amqp1.consuming import UnsettledDelivery, outcome_of_delivery_state
 from streamlog.protocols.amqp1.errors import (
     REFUSAL_ERRORS,
     Amqp1Condition,
@@ -70,7 +70,7 @@ class _RefusedLink(Amqp1Link):
         super().__init__(window, handle)
         self._refusal = refusal
 
-    async def _open_terminus(self, attach: Composite) -> dict[str, Any]:
+    async def _open_source_or_target(self, attach: Composite) -> dict[str, Any]:
         raise Amqp1Error.from_error(self._refusal)
 
     async def handle_flow(self, frame: Composite) -> None:
@@ -98,13 +98,13 @@ class ServiceBusSession(AmqpSession):
         self, client: Amqp1ConnectionContext, channel: int, begin: Composite, owner: BusSessionOwner
     ) -> None:
         super().__init__(client, Amqp1OpenTransactions(), channel, begin)
-        self._owner = owner
-        self._settlement_answers = list[_SettlementAnswer]()
+        self._service_bus_connection = owner
+        self._pending_settlement_replies = list[_SettlementAnswer]()
         self._addresses: dict[int, str] = {}
         """The address of each link that is not for `$cbs`, by its handle."""
         self._attach_tasks: dict[Amqp1Link, asyncio.Task[None]] = {}
-        self._early_flows: dict[Amqp1Link, Composite] = {}
-        self._tasks = TaskOwner(partial(_end_for_defect, client), handles_defects=True)
+        self._flow_frames_awaiting_attach: dict[Amqp1Link, Composite] = {}
+        self._tasks = TaskOwner(partial(_close_connection_after_bug, client), handles_defects=True)
 
     def receivers_of(self, entity: str) -> list[BusReceiverLink]:
         """Return this session's open links that receive from the queue or subscription `entity`."""
@@ -112,7 +112,7 @@ class ServiceBusSession(AmqpSession):
         found = [each for each in self._links.values() if isinstance(each, BusReceiverLink)]
         return [each for each in found if each.entity == entity and not each.is_ended]
 
-    def protected_addresses(self) -> list[str]:
+    def addresses_requiring_token(self) -> list[str]:
         """Return the addresses of this session's open links, except `$cbs`, which needs no token."""
         handles = (handle for handle, link in self._links.items() if not link.is_ended)
         return [self._addresses[each] for each in handles if each in self._addresses]
@@ -128,14 +128,16 @@ class ServiceBusSession(AmqpSession):
         if address == CBS_ADDRESS or address.endswith(MANAGEMENT_SUFFIX):
             if attach.is_receiver:
                 return ManagementResponseLink(window, handle, address)
-            return ManagementRequestLink(window, handle, address, self._links, self._owner.respond)
+            return ManagementRequestLink(
+                window, handle, address, self._links, self._service_bus_connection.respond
+            )
         if attach.is_receiver:
             kind = (
                 SessionReceiver
                 if SESSION_FILTER in (attach.source.filter or ())
                 else BusReceiverLink
             )
-            return kind(window, handle, self._unsettled, address)
+            return kind(window, handle, self._unsettled_deliveries, address)
         return BusSenderLink(window, handle, address)
 
     def _authorized_address_of(self, attach: Composite) -> str:
@@ -149,7 +151,7 @@ class ServiceBusSession(AmqpSession):
                 f"the {wanted} {address!a:.60} must have 1 to {TEXT_BYTES_MAX} bytes"
             )
         if address != CBS_ADDRESS:
-            self._owner.require_token(address)
+            self._service_bus_connection.require_token(address)
         return address
 
     # Attaches that wait.
@@ -164,7 +166,7 @@ class ServiceBusSession(AmqpSession):
             await super()._pass_to_link(link, frame, payload)
         elif frame.kind == "flow":
             frame.properties = None
-            self._early_flows[link] = frame
+            self._flow_frames_awaiting_attach[link] = frame
 
     async def _attach_in_background(self, link: Amqp1Link, frame: Composite) -> None:
         try:
@@ -177,11 +179,11 @@ class ServiceBusSession(AmqpSession):
                 )
             raise
         else:
-            while flow := self._early_flows.pop(link, None):
+            while flow := self._flow_frames_awaiting_attach.pop(link, None):
                 await super()._pass_to_link(link, flow, b"")
         finally:
             del self._attach_tasks[link]
-            self._early_flows.pop(link, None)
+            self._flow_frames_awaiting_attach.pop(link, None)
 
     async def _handle_detach(self, link: Amqp1Link, frame: Composite) -> None:
         await cancel_and_wait(self._attach_tasks.get(link))
@@ -191,7 +193,11 @@ class ServiceBusSession(AmqpSession):
     # Settlements.
 
     def _handle_disposition(self, frame: Composite) -> None:
-        if not (frame.settled or outcome_of_state(frame.state) or hasattr(frame.state, "txn_id")):
+        if not (
+            frame.settled
+            or outcome_of_delivery_state(frame.state)
+            or hasattr(frame.state, "txn_id")
+        ):
             return
         first = frame.first
         last = frame.first if frame.last is None else frame.last
@@ -199,7 +205,7 @@ class ServiceBusSession(AmqpSession):
         if not frame.settled:
             if len(answers) <= (last - first) & SERIAL_MASK:
                 answers.append(_SettlementAnswer(first, last, lock_lost_error()))
-            self._settlement_answers += answers
+            self._pending_settlement_replies += answers
             self.unanswered_dispositions.append(frame)
 
     def _apply_settlement(self, delivery: UnsettledDelivery, frame: Composite) -> _SettlementAnswer:
@@ -207,7 +213,7 @@ class ServiceBusSession(AmqpSession):
         ids = (delivery.delivery_id, delivery.delivery_id)
         assert isinstance(link, BusReceiverLink)
         try:
-            outcome, changes = _outcome_and_changes(frame.state)
+            outcome, changes = _parse_outcome_and_new_properties(frame.state)
             result = self._client.session.locks.settle(
                 link.lock_tokens[delivery.number], outcome, changes
             )
@@ -229,8 +235,8 @@ class ServiceBusSession(AmqpSession):
         )
 
     async def answer_dispositions(self) -> None:
-        answers = self._settlement_answers
-        self._settlement_answers = []
+        answers = self._pending_settlement_replies
+        self._pending_settlement_replies = []
         self.unanswered_dispositions = []
         for first, last, refusal, is_committed, confirmation in answers:
             state = confirmation
@@ -252,10 +258,12 @@ class ServiceBusSession(AmqpSession):
         return super().release(outcome)
 
 
-def _outcome_and_changes(state: Composite | None) -> tuple[SettleOutcome, Table | None]:
+def _parse_outcome_and_new_properties(
+    state: Composite | None,
+) -> tuple[SettleOutcome, Table | None]:
     if hasattr(state, "txn_id"):
         raise unsupported_error(NO_TRANSACTIONS)
-    if (outcome := outcome_of_state(state) or "unseen") == "undeliverable":
+    if (outcome := outcome_of_delivery_state(state) or "unseen") == "undeliverable":
         raise unsupported_error(NO_DEFERRAL)
     if state and state.kind == "modified":  # Most SDKs abandon without setting delivery-failed.
         return "requeued", property_changes("requeued", state.annotations)
@@ -263,5 +271,5 @@ def _outcome_and_changes(state: Composite | None) -> tuple[SettleOutcome, Table 
     return outcome, property_changes(outcome, getattr(error, "info", None))
 
 
-def _end_for_defect(client: Amqp1ConnectionContext, error: BaseException) -> None:
+def _close_connection_after_bug(client: Amqp1ConnectionContext, error: BaseException) -> None:
     client.end_connection(Amqp1Error.from_error(to_streamlog_error(error)))

@@ -27,7 +27,7 @@ from streamlog.protocols.servicebus.errors import argument_error, translate_miss
 from streamlog.protocols.servicebus.messages import (
     EMPTY_SESSION_NAME,
     TIMESTAMP,
-    to_core_session_name,
+    to_stored_session_id,
 )
 from streamlog.protocols.servicebus.receiving import BusReceiverLink
 from streamlog.protocols.servicebus.requests import ManagementRequest, Operation, Response
@@ -136,7 +136,7 @@ def _requested_session_id(source: Composite) -> str | None:
         wanted = wanted.value
     if not isinstance(wanted, str | None):
         raise argument_error(f"the session id is {wanted!a:.60}, but must be a string")
-    return to_core_session_name(wanted)
+    return to_stored_session_id(wanted)
 
 
 def _to_client_session_id(session_id: str) -> str:
@@ -153,13 +153,13 @@ def _translate_session_errors() -> Iterator[None]:
         raise Amqp1Error(_CONDITION_BY_REASON[error.reason], error.message) from None
 
 
-def _find_held_session(request: ManagementRequest) -> LockedSession:
+def _find_locked_session(request: ManagementRequest) -> LockedSession:
     wanted = request.argument("session-id", str)
     for each in request.receivers:
         if (
             isinstance(each, SessionReceiver)
             and each.held_session
-            and each.held_session.id == to_core_session_name(wanted)
+            and each.held_session.id == to_stored_session_id(wanted)
         ):
             return each.held_session
     why = f"this connection has no lock on the session {wanted!a:.140}; accept the session again"
@@ -168,18 +168,18 @@ def _find_held_session(request: ManagementRequest) -> LockedSession:
 
 async def _renew_session_lock(request: ManagementRequest) -> Response:
     with _translate_session_errors():
-        await (held := _find_held_session(request)).renew()
+        await (held := _find_locked_session(request)).renew()
     return {"expiration": TIMESTAMP(held.locked_until_ms)}
 
 
 async def _get_session_state(request: ManagementRequest) -> Response:
     with _translate_session_errors():
-        return {"session-state": await _find_held_session(request).get_state() or None}
+        return {"session-state": await _find_locked_session(request).get_state() or None}
 
 
 async def _set_session_state(request: ManagementRequest) -> Response:
     with _translate_session_errors():
-        await _find_held_session(request).set_state(request.argument("session-state", bytes, b""))
+        await _find_locked_session(request).set_state(request.argument("session-state", bytes, b""))
     return {}
 
 

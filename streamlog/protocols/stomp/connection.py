@@ -82,12 +82,12 @@ class StompConnection(BaseMessagingConnection[StompError]):
         protocols = {each.name: each.protocol for each in resources.settings.current.listeners}
         self._is_websocket = PROTOCOLS[protocols[self.call.listener]].websocket is not None
         self._decoder = StompDecoder()
-        self._held_memory = ConnectionMemory(resources.held_bytes_by_user, "")
+        self._connection_memory = ConnectionMemory(resources.held_bytes_by_user, "")
         self._is_connected = self._has_unflushed_acks = False
-        self._client_beat_ms = self._node_beat_ms = self._work_since_yield = 0
+        self._client_heartbeat_ms = self._node_heartbeat_ms = self._work_since_yield = 0
         self._pending_receipts: list[tuple[str, range]] = []
         """The receipts to be sent, each with the numbers of the messages that its frame published."""
-        self._first_refusal: tuple[int, StreamlogError] | None = None
+        self._first_publish_error: tuple[int, StreamlogError] | None = None
         """The number and the error of the earliest message that a destination has refused."""
 
     async def _serve(self) -> None:
@@ -115,13 +115,13 @@ class StompConnection(BaseMessagingConnection[StompError]):
             if (
                 held_bytes := size - size % HOLD_STEP_BYTES
             ):  # Small frames are never refused for memory.
-                self._held_memory.reserve(held_bytes)
+                self._connection_memory.reserve(held_bytes)
             try:
                 await self._send_receipts()
                 if not await self._wait_for_bytes(size + 1):
                     raise HangUp
             finally:
-                self._held_memory.release(held_bytes)
+                self._connection_memory.release(held_bytes)
 
     async def _handle_connect(self, frame: StompFrame) -> MessagingSession:
         offered = frame.text_header("accept-version", default="1.0")
@@ -146,23 +146,23 @@ class StompConnection(BaseMessagingConnection[StompError]):
             "host", default=DEFAULT_VHOST
         )  # Many clients send the server's name.
         session = await self._open_session(await self._vhost_or_default(host), details)
-        self._held_memory = ConnectionMemory(
+        self._connection_memory = ConnectionMemory(
             self._resources.held_bytes_by_user, self._login.session.user
         )
         self._subscriptions = StompSubscriptions(
             channel := session.open_channel(self), version, client_id
         )
         self._publisher = StompPublisher(
-            channel, self._subscriptions, self._held_memory, self._login.user
+            channel, self._subscriptions, self._connection_memory, self._login.user
         )
         self._channel = channel
         self._decoder.version = version
         self._is_connected = True
-        self._client_beat_ms, self._node_beat_ms = (
+        self._client_heartbeat_ms, self._node_heartbeat_ms = (
             each and max(each, HEART_BEAT_MS_MIN) for each in map(int, beats.split(","))
         )
         response_headers = {"version": version, "server": "streamlog", "session": f"{session.id:x}"}
-        response_headers["heart-beat"] = f"{self._node_beat_ms},{self._client_beat_ms}"
+        response_headers["heart-beat"] = f"{self._node_heartbeat_ms},{self._client_heartbeat_ms}"
         self._send_frame("CONNECTED", response_headers)
         return session
 
@@ -172,7 +172,7 @@ class StompConnection(BaseMessagingConnection[StompError]):
         first = publisher.published_count + 1
         is_batched = frame.command in ("SEND", "ACK", "NACK")
         if (
-            self._first_refusal
+            self._first_publish_error
             or not is_batched
             or (self._pending_receipts and not session.flow.may_publish)
         ):
@@ -220,7 +220,7 @@ class StompConnection(BaseMessagingConnection[StompError]):
             self._has_unflushed_acks = False
         if self._close_reason is not None:  # A closed channel does not report refusals.
             raise HangUp
-        refused = self._first_refusal
+        refused = self._first_publish_error
         receipts = self._pending_receipts
         self._pending_receipts = []
         for receipt, numbers in receipts:
@@ -239,7 +239,7 @@ class StompConnection(BaseMessagingConnection[StompError]):
         else:
             self._output.add(b"\n".join((*frames, b"")))  # Some clients read by line.
 
-    def _release_adapter_state(self) -> None:
+    def _release_protocol_state(self) -> None:
         if self._is_connected:
             self._channel.close()
             for each in self._publisher.transactions.values():
@@ -262,13 +262,13 @@ class StompConnection(BaseMessagingConnection[StompError]):
         self._send_frame("ERROR", headers | {"version": ",".join(VERSIONS)}, body)
 
     def _check_heartbeats(self, client_ms: float, node_ms: float) -> None:
-        if 0 < 2 * self._client_beat_ms <= client_ms:
+        if 0 < 2 * self._client_heartbeat_ms <= client_ms:
             self.close(
                 invalid_frame_error(
-                    f"the client missed two heart-beats of {self._client_beat_ms} ms"
+                    f"the client missed two heart-beats of {self._client_heartbeat_ms} ms"
                 )
             )
-        elif 0 < self._node_beat_ms <= node_ms + SWEEP_INTERVAL_MS:
+        elif 0 < self._node_heartbeat_ms <= node_ms + SWEEP_INTERVAL_MS:
             self._output.write_separately([b"\n"])
 
     def log_closed(self, reason: str) -> None:
@@ -280,8 +280,10 @@ class StompConnection(BaseMessagingConnection[StompError]):
     # The core calls these methods.
 
     def on_confirmed(self, numbers: range, refusal: StreamlogError | None) -> None:
-        if refusal and not (self._first_refusal and self._first_refusal[0] < numbers.start):
-            self._first_refusal = numbers.start, refusal
+        if refusal and not (
+            self._first_publish_error and self._first_publish_error[0] < numbers.start
+        ):
+            self._first_publish_error = numbers.start, refusal
             if not self._pending_receipts:
                 self.close(refusal)
 

@@ -98,7 +98,7 @@ class StompDecoder:
 
     def take_frame(self, buffer: bytearray) -> StompFrame | None:
         """Return the next frame, or None if it is incomplete. Raises StreamlogError."""
-        frame = self.partial_frame = self.partial_frame or self._take_head(buffer)
+        frame = self.partial_frame = self.partial_frame or self._take_command_and_headers(buffer)
         if frame is None:
             return None
         limit = BODY_BYTES_MAX if frame.command == "SEND" and self.version else ID_LENGTH_MAX
@@ -120,7 +120,7 @@ class StompDecoder:
         del buffer[: size + 1]
         return frame
 
-    def _take_head(self, buffer: bytearray) -> StompFrame | None:
+    def _take_command_and_headers(self, buffer: bytearray) -> StompFrame | None:
         if beats := _HEART_BEATS.match(buffer):
             del buffer[: beats.end()]
         if buffer and not buffer[:1].isupper():

@@ -33,7 +33,7 @@ class StompPublisher:
     ) -> None:
         self._channel = channel
         self._subscriptions = subscriptions
-        self._held_memory = holding
+        self._connection_memory = holding
         self._user = user
         self.transactions: dict[str, BufferedTransaction] = {}
 
@@ -53,11 +53,11 @@ class StompPublisher:
             await channel.flow.wait_until_may_publish()
         address = await subscriptions.resolve_address(frame)
         envelope = to_envelope(frame, address, int(channel.session.core.clock.wall_ms()))
-        if subscriptions.sender_id:
-            envelope.properties["client_id"] = subscriptions.sender_id
+        if subscriptions.no_local_sender_id:
+            envelope.properties["client_id"] = subscriptions.no_local_sender_id
         endpoints = subscriptions.endpoints
         is_delayed = "delay_ms" in envelope.properties
-        if not endpoints.is_ready(address, is_delayed=is_delayed):
+        if not endpoints.is_ready_to_publish(address, is_delayed=is_delayed):
             await endpoints.prepare(address, queue_arguments_of(frame), is_delayed=is_delayed)
         endpoints.require_exists(address)
         if transaction is None:
@@ -84,7 +84,7 @@ class StompPublisher:
             raise invalid_frame_error(
                 f"a connection may have only {TRANSACTIONS_MAX} open transactions"
             )
-        self.transactions[name] = BufferedTransaction(self._channel, self._held_memory)
+        self.transactions[name] = BufferedTransaction(self._channel, self._connection_memory)
 
     async def handle_commit_or_abort(self, frame: StompFrame) -> None:
         """Commit or roll back the transaction that a COMMIT or ABORT frame names."""

@@ -52,10 +52,10 @@ class StompSubscriptions:
         self._client_id = client_id
         self.endpoints = ImplicitDestinations(channel.session)
         self._message_id_prefix = f"{channel.session.id:x}-"
-        self.sender_id = client_id
+        self.no_local_sender_id = client_id
         """The `client_id` of this connection's messages, by which no-local recognizes them."""
         self._subscriber_by_id: dict[str, _Subscriber] = {}
-        self._unacknowledged: dict[int, _Subscriber] = {}
+        self._subscriber_by_unacked_delivery: dict[int, _Subscriber] = {}
         self._temporary_queues: dict[str, str] = {}
 
     async def resolve_address(self, frame: StompFrame) -> Address:
@@ -73,7 +73,7 @@ class StompSubscriptions:
             return Address("", self._temporary_queues[text])
         kind = frame.text_header("destination-type", "subscription-type", default="")
         address = parse_address(text, is_topic=kind == "MULTICAST")
-        if not self.endpoints.is_ready(address):
+        if not self.endpoints.is_ready_to_publish(address):
             auto_delete = frame.bool_header("auto-delete")
             exclusive = frame.bool_header("exclusive")
             if auto_delete or exclusive:
@@ -117,8 +117,8 @@ class StompSubscriptions:
         selector = frame.headers.get("selector", "").strip()
         interest = self._parse_subscription_options(frame, text)._replace(selector=selector)
         if frame.bool_header("activemq.noLocal", "no-local"):
-            self.sender_id = self._client_id or self._message_id_prefix
-            interest = interest._replace(not_from=self.sender_id)
+            self.no_local_sender_id = self._client_id or self._message_id_prefix
+            interest = interest._replace(not_from=self.no_local_sender_id)
         address = await self.resolve_address(frame)
         arguments = queue_arguments_of(frame)
         consumer = await self.endpoints.consume(
@@ -162,7 +162,11 @@ class StompSubscriptions:
         elif frame.bool_header("durable", "persistent") and known.interest.is_durable:
             await self.endpoints.unsubscribe(known.interest)
         if known and known.consumer.link.failure:  # Its queue is gone, so nothing may time out.
-            left = [number for number, each in self._unacknowledged.items() if each is known]
+            left = [
+                number
+                for number, each in self._subscriber_by_unacked_delivery.items()
+                if each is known
+            ]
             self._channel.settle(
                 [n for each in left for n in self.pop_unacknowledged(each)], "unseen"
             )
@@ -192,7 +196,7 @@ class StompSubscriptions:
             }
             if not subscriber.consumer.auto_ack:
                 headers["ack"] = headers["message-id"]
-                self._unacknowledged[number] = subscriber
+                self._subscriber_by_unacked_delivery[number] = subscriber
             if subscriber.cumulative_unacked is not None:
                 subscriber.cumulative_unacked.append(number)
             yield encode(self._version, "MESSAGE", headers | to_stomp_headers(envelope, body), body)
@@ -204,20 +208,20 @@ class StompSubscriptions:
             raise invalid_frame_error(
                 f"the message {text[:60]!a} was not delivered on this connection"
             )
-        return [int(number)] if int(number) in self._unacknowledged else []
+        return [int(number)] if int(number) in self._subscriber_by_unacked_delivery else []
 
     def pop_unacknowledged(self, number: int) -> list[int]:
         """Stop tracking the deliveries that an ACK or NACK of `number` settles, and return their numbers.
 
         In the ack mode `client`, those include the subscription's earlier deliveries.
         """
-        if (subscriber := self._unacknowledged.get(number)) is None:
+        if (subscriber := self._subscriber_by_unacked_delivery.get(number)) is None:
             return []
         numbers = [number] if subscriber.cumulative_unacked is None else []
         while subscriber.cumulative_unacked and subscriber.cumulative_unacked[0] <= number:
             numbers.append(subscriber.cumulative_unacked.popleft())
         for each in numbers:
-            del self._unacknowledged[each]
+            del self._subscriber_by_unacked_delivery[each]
         return [each for each in numbers if each in self._channel.unsettled]
 
 

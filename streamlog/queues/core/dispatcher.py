@@ -46,8 +46,8 @@ from streamlog.queues.core.state import (
     QueueState,
     ResolvedOffsets,
     add_definition,
-    add_postponed,
-    add_resolved,
+    add_postponed_ranges,
+    add_resolved_dead_letters,
     build_change,
     partition_map_key,
 )
@@ -78,7 +78,7 @@ class RowLease(NamedTuple):
     is_redelivery: bool
 
 
-def allows_runs(config: QueueConfig) -> bool:
+def allows_message_runs(config: QueueConfig) -> bool:
     """Return whether a queue with these settings may track consecutive messages as one range.
 
     Such a range, or *run*, has no keys or priorities, so the queue must need neither.
@@ -109,7 +109,7 @@ class QueueDispatcher:
         """The increments since the last change, keyed by the field names of QueueTotals."""
         self._random = random
         self._moved_cursors: dict[PartitionId, tuple[int, ...]] = {}
-        self._newly_resolved: dict[PartitionId, ResolvedOffsets] = {}
+        self._changed_resolved_offsets: dict[PartitionId, ResolvedOffsets] = {}
         self._is_redefined = False
         reserved = self.head.reservation
         lasts_until_ms = _restarted_deadline_ms(reserved.duration_ms, reserved.until_ms, now)
@@ -122,7 +122,7 @@ class QueueDispatcher:
                 )
             elif delivery is NEVER_DELIVERED and id_ < reserved.ids_end:
                 self.open_messages.split(id_, reserved.ids_end - id_)
-                self._lease_to_unknown(id_, lasts_until_ms, now)
+                self._lease_to_unknown_worker(id_, lasts_until_ms, now)
             elif delivery.phase == READY:
                 self._schedule_expiry(id_, now)
 
@@ -134,7 +134,7 @@ class QueueDispatcher:
         """
         consumers = consumers if self.may_use_runs else {}
         self.reservation.propose(
-            self.head, self.cursors, self.open_messages.offered_rows(), consumers, *now
+            self.head, self.cursors, self.open_messages.deliverable_row_lengths(), consumers, *now
         )
         self.head.revision += 1
         self.head.totals.CopyFrom(self.totals())
@@ -144,10 +144,12 @@ class QueueDispatcher:
             self._moved_cursors[partition] = self.cursors.get(partition, ())
         change = build_change(self.head, self._moved_cursors, opened, deliveries)
         if self.postponed:
-            add_postponed(change, {at: self.postponed.ranges_of(at) for at in self._moved_cursors})
+            add_postponed_ranges(
+                change, {at: self.postponed.ranges_of(at) for at in self._moved_cursors}
+            )
         change.closed.extend(closed)
-        add_resolved(change, self._newly_resolved)
-        self._newly_resolved.clear()
+        add_resolved_dead_letters(change, self._changed_resolved_offsets)
+        self._changed_resolved_offsets.clear()
         if self._is_redefined:
             add_definition(change, self.definition, self.owner)
         self._moved_cursors = {}
@@ -177,7 +179,7 @@ class QueueDispatcher:
     @property
     def may_use_runs(self) -> bool:
         """Whether new messages may be tracked as ranges of offsets, without looking at their keys."""
-        return allows_runs(self.config) and not self.postponed
+        return allows_message_runs(self.config) and not self.postponed
 
     def redefine(self, definition: pb.QueueDefinition, owner: Owner) -> None:
         """Replace the definition and the owner. Running leases and delays keep their deadlines."""
@@ -197,7 +199,7 @@ class QueueDispatcher:
         self.cursors[partition] = self._moved_cursors[partition] = offsets
         if not offsets:
             del self.cursors[partition]
-            self.postponed.keep_only(partition, end=0)
+            self.postponed.keep_only_offsets(partition, end=0)
             self.reservation.forget_partition(partition)
         if len(set(offsets)) <= 1 and self.head.passed_over:
             self.head.passed_over.pop(partition_map_key(partition), None)
@@ -223,7 +225,7 @@ class QueueDispatcher:
     def skip_to(self, partition: PartitionId, offset: int) -> int:
         """Advance a partition's read position to `offset`, and return the unread offsets skipped."""
         cursor = self.cursors[partition]
-        skipped = self.postponed.keep_only(partition, start=offset) if self.postponed else 0
+        skipped = self.postponed.keep_only_offsets(partition, start=offset) if self.postponed else 0
         if min(cursor) >= offset:
             return skipped
         return skipped + self.advance_cursor(
@@ -258,7 +260,7 @@ class QueueDispatcher:
             for id_, row in self.open_messages.messages.items()
             if row.partition_id == partition and row.offset >= end
         ]
-        return sum(map(self.open_messages.close_row, lost)) + self.postponed.keep_only(
+        return sum(map(self.open_messages.close_row, lost)) + self.postponed.keep_only_offsets(
             partition, end=end
         )
 
@@ -277,7 +279,7 @@ class QueueDispatcher:
         for partition, offset in offsets.items():
             if partition in self.cursors:
                 self.total_increments["purged"] += self.skip_to(partition, offset)
-            self.postponed.keep_only(partition, end=0)
+            self.postponed.keep_only_offsets(partition, end=0)
             self.set_cursor(partition, (offset,) * PRIORITY_LEVELS_MAX)
             self.reservation.forget_partition(
                 partition
@@ -306,13 +308,13 @@ class QueueDispatcher:
         if until_ms is None:
             self._schedule_expiry(id_, now)
         else:
-            self._lease_to_unknown(id_, until_ms, now)
+            self._lease_to_unknown_worker(id_, until_ms, now)
         if length < message.length:
             self.admit(message.subrange(length, message.length - length), now)
 
-    def set_resolved(self, partition: PartitionId, resolved: ResolvedOffsets) -> None:
+    def set_resolved_dead_letters(self, partition: PartitionId, resolved: ResolvedOffsets) -> None:
         """Record which offsets of a dead-letter partition have been redriven or purged."""
-        self.resolved[partition] = self._newly_resolved[partition] = resolved
+        self.resolved[partition] = self._changed_resolved_offsets[partition] = resolved
         if not resolved.bounds:
             del self.resolved[partition]
 
@@ -332,7 +334,7 @@ class QueueDispatcher:
             [first for first, _, row in self.isolate_rows(ids) if row is not None]
         )
 
-    def drop_waiting(self, partition: PartitionId, start: int) -> int:
+    def drop_waiting_below(self, partition: PartitionId, start: int) -> int:
         """Drop a partition's ready and delayed messages below offset `start`, and return their number."""
         self._split_at(partition, start)
         waiting = (*self.open_messages.by_phase[READY], *self.open_messages.by_phase[DELAYED])
@@ -391,7 +393,7 @@ class QueueDispatcher:
         is_tick_due = (
             self.open_messages.next_timer_ms() <= now.monotonic_ms
         )  # A message may have expired.
-        if not ids_end or is_tick_due or self.held_reason or not allows_runs(self.config):
+        if not ids_end or is_tick_due or self.held_reason or not allows_message_runs(self.config):
             return []
         return self._lease(count, lessee, now, EARLY_LEASE, ids_end)
 
@@ -468,7 +470,7 @@ class QueueDispatcher:
             results += [result] * length
         return results
 
-    def end_session_leases(self, session: int, now: ClockReading) -> None:
+    def end_stream_leases(self, session: int, now: ClockReading) -> None:
         """End the leases of a Consume stream that has closed, so that its messages are delivered next."""
         for id_ in [
             id_
@@ -477,7 +479,7 @@ class QueueDispatcher:
         ]:
             self._retry_or_mark_dead(id_, 0, "its worker disconnected", now)
 
-    def end_grace_leases(self, grace_ms: int, now: ClockReading) -> None:
+    def end_leases_of_absent_workers(self, grace_ms: int, now: ClockReading) -> None:
         """End the leases of workers that have not reconnected after a failover of the coordinator.
 
         These are the leases that the failover shortened to `grace_ms`, and that no new stream has taken
@@ -505,7 +507,7 @@ class QueueDispatcher:
         )
         return [id_ for id_, each in leased if not (each.attempts or each.holder)]
 
-    def end_inheritance(self, now: ClockReading) -> None:
+    def release_unclaimed_messages(self, now: ClockReading) -> None:
         """Requeue the messages that the former coordinator reserved, now that no worker can have them."""
         # A time marks the next delivery as a redelivery.
         seen_at_ms = now.wall_ms if self.reservation.unreported_consumers else 0
@@ -514,7 +516,7 @@ class QueueDispatcher:
             self._schedule_expiry(id_, now)
         self.reservation.inherited_until_ms = None
 
-    def _lease_to_unknown(self, id_: int, until_ms: float, now: ClockReading) -> None:
+    def _lease_to_unknown_worker(self, id_: int, until_ms: float, now: ClockReading) -> None:
         """Mark messages as leased to an unknown worker, as the former coordinator may have sent them."""
         self.open_messages.set_delivery(id_, DeliveryState(LEASED, 0, EARLY_LEASE, now.wall_ms))
         self._set_timed_phase(id_, LEASED, max(0, ceil(until_ms - now.monotonic_ms)), now)
@@ -530,7 +532,7 @@ class QueueDispatcher:
             length = 1
             if (row := self.open_messages.row_of(id_)) is not None:
                 length = min(ids.stop, row + self.open_messages.messages[row].length) - id_
-                self.open_messages.isolate(row, id_, length)
+                self.open_messages.split_out_range(row, id_, length)
             yield id_, length, None if row is None else id_
             id_ += length
 

@@ -60,7 +60,7 @@ class _PriorityLevel:
 
     def __init__(self) -> None:
         self.offered: SortedList[int] = SortedList()
-        self.offered_count = self.offered_bytes = self.open = 0
+        self.deliverable_count = self.deliverable_bytes = self.open = 0
 
 
 class OpenMessages:
@@ -81,11 +81,11 @@ class OpenMessages:
         self._deadlines: dict[int, float] = {}
         self._timers: list[tuple[float, int]] = []
         """A heap of (deadline, id). Entries that differ from `_deadlines` are stale."""
-        self._opened: dict[int, MessageRange] = {}
+        self._newly_opened: dict[int, MessageRange] = {}
         self._changed: dict[int, DeliveryState] = {}
-        self._closed: list[int] = []
-        self._origins: dict[int, PartitionId] = {}
-        self.on_pending_closed: Callable[[MessageRange, DeliveryState], None] | None = None
+        self._newly_closed_ids: list[int] = []
+        self._redriven_origins: dict[int, PartitionId] = {}
+        self.on_pending_entry_closed: Callable[[MessageRange, DeliveryState], None] | None = None
         """A callback for each closed message that had a holder."""
         self.on_phase_change: Callable[[range, int | None, int | None], None] | None = None
         """A callback for each change of phase, used by an index of all messages.
@@ -104,8 +104,8 @@ class OpenMessages:
         self._levels = [_PriorityLevel() for _ in range(config.priority_levels)]
         self._max_open = config.max_open
         self.set_limit(config.max_open)
-        self._offered: dict[int, _PriorityLevel] = {}
-        self._offers_by_partition: dict[PartitionId, int] = {}
+        self._level_by_deliverable_id: dict[int, _PriorityLevel] = {}
+        self._deliverable_by_partition: dict[PartitionId, int] = {}
         """The number of offered rows in each partition that has any."""
         self._ids_by_key: dict[int, deque[int]] = {}
         self._leased_by_key: Counter[int] = Counter()
@@ -150,16 +150,16 @@ class OpenMessages:
         if self.postponed_keys and at.offered and not is_wanted:
             return 0  # Postponed messages are read twice, so read on only when workers need more.
         if not (is_wanted or self.on_phase_change):
-            if at.offered_bytes >= READ_AHEAD_BYTES:
+            if at.deliverable_bytes >= READ_AHEAD_BYTES:
                 return 0
-            room = min(room, READ_AHEAD_MESSAGES - at.offered_count)
+            room = min(room, READ_AHEAD_MESSAGES - at.deliverable_count)
         return max(0, room)
 
     def is_full(self, message: MessageRange) -> bool:
         """Return whether the message's priority level has used up its share of max.open."""
         return self._level_of(message).open >= self._level_limit
 
-    def is_crowded(self, message: MessageRange) -> bool:
+    def is_key_crowded(self, message: MessageRange) -> bool:
         """Return whether a message's key has so many unfinished messages that it should be postponed.
 
         That is never the case while the message's priority level is less than half full.
@@ -182,19 +182,19 @@ class OpenMessages:
         """Return whether a priority level has reached its share of max.open, yet can deliver nothing."""
         return any(each.open >= self._level_limit and not each.offered for each in self._levels)
 
-    def has_offers(self, only: PartitionFilter = None) -> bool:
+    def has_deliverable(self, only: PartitionFilter = None) -> bool:
         """Return whether a message can be delivered now from the partitions in `only`, or from any."""
         return (
-            bool(self._offers_by_partition)
+            bool(self._deliverable_by_partition)
             if only is None
-            else not only.isdisjoint(self._offers_by_partition)
+            else not only.isdisjoint(self._deliverable_by_partition)
         )
 
-    def offered_rows(self) -> Iterator[tuple[int, int]]:
+    def deliverable_row_lengths(self) -> Iterator[tuple[int, int]]:
         """Yield the first id and the length of each deliverable range of the lowest priority, by id."""
         return ((id_, self.messages[id_].length) for id_ in self._levels[0].offered)
 
-    def next_offers(self) -> Iterator[MessageRange]:
+    def deliverable_messages(self) -> Iterator[MessageRange]:
         """Yield the messages that can be delivered now, as ranges in delivery order."""
         return (self.messages[id_] for level in reversed(self._levels) for id_ in level.offered)
 
@@ -221,12 +221,12 @@ class OpenMessages:
         """Yield those of the ids whose messages are ready, after splitting each off its range."""
         for id_ in ids:
             if (row := self.row_of(id_)) is not None and row in self.by_phase[READY]:
-                self.isolate(row, id_, 1)
+                self.split_out_range(row, id_, 1)
                 yield id_
 
     def open_row(self, id_: int, message: MessageRange) -> None:
         """Add a newly read message, or range of messages, as ready for delivery."""
-        self.messages[id_] = self._opened[id_] = message
+        self.messages[id_] = self._newly_opened[id_] = message
         if message.run:
             insort(self.runs, id_)
         self._update_indexes(id_, None, READY)
@@ -238,8 +238,8 @@ class OpenMessages:
             return
         rest = id_ + length
         delivery = self.delivery_of(id_)
-        self.messages[id_] = self._opened[id_] = whole.subrange(0, length)
-        self.messages[rest] = self._opened[rest] = whole.subrange(length, whole.run - length)
+        self.messages[id_] = self._newly_opened[id_] = whole.subrange(0, length)
+        self.messages[rest] = self._newly_opened[rest] = whole.subrange(length, whole.run - length)
         insort(self.runs, rest)
         self.by_phase[delivery.phase][rest] = None
         if delivery is not NEVER_DELIVERED:
@@ -248,12 +248,12 @@ class OpenMessages:
             self.set_timer(rest, self._deadlines[id_])
         if id_ in self.stream_leases:
             self.stream_leases[rest] = self.stream_leases[id_]
-        if level := self._offered.get(id_):
-            self._offered[rest] = level
+        if level := self._level_by_deliverable_id.get(id_):
+            self._level_by_deliverable_id[rest] = level
             level.offered.add(rest)
-            self._offers_by_partition[whole.topic_id, whole.partition] += 1
+            self._deliverable_by_partition[whole.topic_id, whole.partition] += 1
 
-    def isolate(self, row: int, id_: int, length: int) -> None:
+    def split_out_range(self, row: int, id_: int, length: int) -> None:
         """Split the range `row`, so that `length` messages from `id_` on form a range of their own."""
         if id_ > row:
             self.split(row, id_ - row)
@@ -268,7 +268,7 @@ class OpenMessages:
         self._update_indexes(id_, phase, None)
         if self.messages[id_].run:
             del self.runs[bisect_left(self.runs, id_)]
-        self.messages[id_] = self._opened[id_] = message
+        self.messages[id_] = self._newly_opened[id_] = message
         self._update_indexes(id_, None, phase)
 
     def set_delivery(self, id_: int, delivery: DeliveryState, *, keeps_timer: bool = False) -> None:
@@ -286,19 +286,19 @@ class OpenMessages:
         self._update_indexes(
             id_, (delivery := self._deliveries.pop(id_, NEVER_DELIVERED)).phase, None
         )
-        if delivery.holder and self.on_pending_closed:
-            self.on_pending_closed(self.messages[id_], delivery)
+        if delivery.holder and self.on_pending_entry_closed:
+            self.on_pending_entry_closed(self.messages[id_], delivery)
         if (message := self.messages.pop(id_)).run:
             del self.runs[bisect_left(self.runs, id_)]
         for by_id in (
             self._deadlines,
-            self._origins,
+            self._redriven_origins,
             self.stream_leases,
-            self._opened,
+            self._newly_opened,
             self._changed,
         ):
             by_id.pop(id_, None)
-        self._closed.append(id_)
+        self._newly_closed_ids.append(id_)
         return message.length
 
     def set_origin(self, id_: int, partition: PartitionId) -> None:
@@ -307,7 +307,7 @@ class OpenMessages:
         Receivers that accept only certain partitions then see the message as part of that partition.
         """
         if id_ in self.by_phase[LEASED] and not self.messages[id_].run:
-            self._origins[id_] = partition
+            self._redriven_origins[id_] = partition
 
     @property
     def has_changes(self) -> bool:
@@ -315,14 +315,14 @@ class OpenMessages:
 
         Newly read messages do not count, because they can be read again after a failure.
         """
-        return bool(self._changed or self._closed)
+        return bool(self._changed or self._newly_closed_ids)
 
     def take_changes(self) -> tuple[dict[int, MessageRange], dict[int, DeliveryState], list[int]]:
         """Return and forget the uncommitted changes: new messages, delivery states and finished ids."""
-        changes = self._opened, self._changed, self._closed
-        self._opened = {}
+        changes = self._newly_opened, self._changed, self._newly_closed_ids
+        self._newly_opened = {}
         self._changed = {}
-        self._closed = []
+        self._newly_closed_ids = []
         return changes
 
     def set_timer(self, id_: int, deadline_ms: float) -> None:
@@ -364,7 +364,7 @@ class OpenMessages:
             self.by_phase[after][id_] = None
             self.counts[after] += length
         if not (key := message.key_hash) or not self._is_ordered_by_key:
-            self._set_offered(id_, after == READY)
+            self._set_deliverable(id_, after == READY)
             return
         line = self._ids_by_key.setdefault(key, deque())
         was_in_line, is_in_line = (each is not None and each < DEAD for each in (before, after))
@@ -372,38 +372,40 @@ class OpenMessages:
             line.append(id_)
         elif was_in_line and not is_in_line:
             line.remove(id_)
-            self._set_offered(id_, False)
+            self._set_deliverable(id_, False)
         self._leased_by_key[key] += (1 if after == LEASED else 0) - (1 if before == LEASED else 0)
         if line:
-            self._set_offered(
+            self._set_deliverable(
                 line[0], line[0] in self.by_phase[READY] and not self._leased_by_key[key]
             )
         else:
             del self._ids_by_key[key], self._leased_by_key[key]
 
-    def _set_offered(self, id_: int, is_offered: bool) -> None:
-        if is_offered == (id_ in self._offered):
+    def _set_deliverable(self, id_: int, is_offered: bool) -> None:
+        if is_offered == (id_ in self._level_by_deliverable_id):
             return
         message = self.messages[id_]
         partition = self._partition_of(id_)
         if is_offered:
             level = self._level_of(message)
             added = message.run or 1
-            self._offered[id_] = level
+            self._level_by_deliverable_id[id_] = level
             level.offered.add(id_)
-            self._offers_by_partition[partition] = self._offers_by_partition.get(partition, 0) + 1
+            self._deliverable_by_partition[partition] = (
+                self._deliverable_by_partition.get(partition, 0) + 1
+            )
         else:
-            level = self._offered.pop(id_)
+            level = self._level_by_deliverable_id.pop(id_)
             added = -(message.run or 1)
             level.offered.remove(id_)
-            if left := self._offers_by_partition.pop(partition) - 1:
-                self._offers_by_partition[partition] = left
-        level.offered_count += added
-        level.offered_bytes += added * message.size_bytes
+            if left := self._deliverable_by_partition.pop(partition) - 1:
+                self._deliverable_by_partition[partition] = left
+        level.deliverable_count += added
+        level.deliverable_bytes += added * message.size_bytes
 
     def _partition_of(self, id_: int) -> PartitionId:
         message = self.messages[id_]
-        return self._origins.get(id_) or (message.topic_id, message.partition)
+        return self._redriven_origins.get(id_) or (message.topic_id, message.partition)
 
     def _level_of(self, message: MessageRange) -> _PriorityLevel:
         return self._levels[min(message.priority, len(self._levels) - 1)]

@@ -25,7 +25,7 @@ from streamlog.queues.core.state import (
     MessageRange,
     QueueState,
     StreamConsumer,
-    add_holders,
+    add_stream_consumers,
 )
 from streamlog.queues.v1.queues_pb2 import QueueChange
 
@@ -80,36 +80,36 @@ class PendingEntryList:
         self._open_messages = dispatcher.open_messages
         self._index = _PendingIndex()
         self.holders = dict(stored.holders)
-        self.holder_names = {each.id: name for name, each in self.holders.items()}
+        self.consumer_names = {each.id: name for name, each in self.holders.items()}
         self._changed: dict[bytes, StreamConsumer | None] = {}
         self.must_commit = False
         """Whether a commit is needed. A change of only the consumers' times waits for another commit."""
-        self._open_messages.on_pending_closed = self._index.remove
+        self._open_messages.on_pending_entry_closed = self._index.remove
         for row, delivery in stored.deliveries.items():
             if delivery.holder:
                 self._index.add(row, stored.messages[row], delivery)
 
     def add_changes(self, change: QueueChange) -> None:
         """Write the consumers that were added, changed or deleted into the queue's next commit record."""
-        add_holders(change, self._changed)
+        add_stream_consumers(change, self._changed)
         self._changed = {}
         self.must_commit = False
 
-    def touch_holder(self, name: bytes, now_ms: int, *, is_active: bool = False) -> int:
+    def touch_consumer(self, name: bytes, now_ms: int, *, is_active: bool = False) -> int:
         """Record that a Redis consumer was seen now, create it if it is new, and return its id.
 
         `is_active` says that the consumer has got entries, and not only asked for them.
         """
         if (holder := self.holders.get(name)) is None:
-            self._evict_idle_holder()
-            holder = StreamConsumer(max(self.holder_names, default=0) + 1, now_ms)
-            self.holder_names[holder.id] = name
+            self._evict_idle_consumer()
+            holder = StreamConsumer(max(self.consumer_names, default=0) + 1, now_ms)
+            self.consumer_names[holder.id] = name
             self.must_commit = True
         active_at_ms = now_ms if is_active else holder.active_at_ms
         self.holders[name] = self._changed[name] = StreamConsumer(holder.id, now_ms, active_at_ms)
         return holder.id
 
-    def delete_holder(self, name: bytes) -> int:
+    def delete_consumer(self, name: bytes) -> int:
         """Delete a Redis consumer with its pending entries, and return how many entries were deleted.
 
         If the result is DELETED_AT_ONCE, the consumer still exists and may have more entries, so call
@@ -118,12 +118,12 @@ class PendingEntryList:
         if (holder := self.holders.get(name)) is None:
             return 0
         if len(ids := list(islice(self.ids(holder.id), DELETED_AT_ONCE))) < DELETED_AT_ONCE:
-            del self.holders[name], self.holder_names[holder.id]
+            del self.holders[name], self.consumer_names[holder.id]
             self._changed[name] = None
             self.must_commit = True
         return sum(self.close(each, "purged") for each in ids)
 
-    def _evict_idle_holder(self) -> None:
+    def _evict_idle_consumer(self) -> None:
         if len(self.holders) < HOLDERS_MAX:
             return
         idle = [(h.seen_at_ms, name) for name, h in self.holders.items() if not self.count(h.id)]
@@ -132,7 +132,7 @@ class PendingEntryList:
                 f"the group has {HOLDERS_MAX:,} consumers with pending entries, which is its limit"
             )
             raise StreamlogError(Reason.INVALID_REQUEST, why)
-        self.delete_holder(min(idle)[1])
+        self.delete_consumer(min(idle)[1])
 
     def count(self, holder: int = ANY_HOLDER) -> int:
         """Return the number of one consumer's pending entries, or by default of the whole group's."""
@@ -156,7 +156,7 @@ class PendingEntryList:
     def __contains__(self, id_: PendingId) -> bool:
         return id_[1] in self._index.rows and self.message(id_).timestamp_ms == id_[0]
 
-    def row_of(self, id_: PendingId) -> int | None:
+    def message_id_of(self, id_: PendingId) -> int | None:
         """Return the queue's message id for a stream entry, or None if the entry is not pending."""
         return self._index.rows[id_[1]] if id_ in self else None
 

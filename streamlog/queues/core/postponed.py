@@ -63,7 +63,7 @@ class PostponedKeys:
             if not (
                 may_begin
                 and len(self._ranges) < KEYS_MAX
-                and self._open_messages.is_crowded(message)
+                and self._open_messages.is_key_crowded(message)
             ):
                 return False
             self._ranges[key] = {}
@@ -89,13 +89,17 @@ class PostponedKeys:
         """Move a key to the end of the round-robin order."""
         self._ranges[key] = self._ranges.pop(key)
 
-    def start_of(self, key: PartitionKey) -> int | None:
+    def first_postponed_offset(self, key: PartitionKey) -> int | None:
         """Return the offset of a key's first postponed message, or None if it has none."""
         return min((each.start for each in self._ranges.get(key, {}).values()), default=None)
 
-    def hashes_within(self, partition: PartitionId, offsets: range) -> list[int]:
+    def key_hashes_starting_in(self, partition: PartitionId, offsets: range) -> list[int]:
         """Return the hashes of the keys whose postponed messages begin within these offsets."""
-        return [key[1] for key in self._keys_of(partition) if (self.start_of(key) or 0) in offsets]
+        return [
+            key[1]
+            for key in self._keys_of(partition)
+            if (self.first_postponed_offset(key) or 0) in offsets
+        ]
 
     def resume(
         self,
@@ -107,9 +111,9 @@ class PostponedKeys:
         """Pass postponed messages that were read again to `admit`, as far as their keys have room.
 
         Return how many postponed messages no longer exist. `messages` must have all messages at these
-        offsets for the keys that `hashes_within` returns.
+        offsets for the keys that `key_hashes_starting_in` returns.
         """
-        reached = dict.fromkeys(self.hashes_within(partition, offsets), offsets.stop)
+        reached = dict.fromkeys(self.key_hashes_starting_in(partition, offsets), offsets.stop)
         for message in messages:
             if message.offset >= reached.get(message.key_hash, 0):
                 continue
@@ -118,7 +122,7 @@ class PostponedKeys:
             if known is None or not known.start <= message.offset < known.end:
                 continue
             has_room = not (
-                self._open_messages.is_full(message) or self._open_messages.is_crowded(message)
+                self._open_messages.is_full(message) or self._open_messages.is_key_crowded(message)
             )
             left = max(0, known.messages - 1) if has_room else known.messages
             ranges[known.priority] = known._replace(
@@ -133,7 +137,9 @@ class PostponedKeys:
             for each, start in reached.items()
         )
 
-    def keep_only(self, partition: PartitionId, start: int = 0, end: int = OFFSETS_END) -> int:
+    def keep_only_offsets(
+        self, partition: PartitionId, start: int = 0, end: int = OFFSETS_END
+    ) -> int:
         """Forget a partition's postponed messages outside `start` to `end`, and return their number.
 
         The number is too low if only a part of a key's offset range is cut off. The other lost messages

@@ -80,10 +80,10 @@ class LeaseReservation:
         """The end of the former coordinator's early leases, or None once they are accounted for."""
         self.unreported_consumers = dict.fromkeys(head.reservation.consumers)
         """The former coordinator's streams whose workers have not reported what they hold."""
-        self._read_at_ms: dict[PartitionId, float] = {}
-        self._leased = 0
-        self._leased_at_ms = -inf
-        self._committed = self._proposed = _EarlyLeaseLimits()
+        self._last_read_at_ms: dict[PartitionId, float] = {}
+        self._leased_count = 0
+        self._last_leased_at_ms = -inf
+        self._committed_limits = self._proposed_limits = _EarlyLeaseLimits()
 
     def reserved_id_for(self, message: MessageRange, now_ms: float) -> tuple[int | None, int]:
         """Return the message id that was reserved for a newly read range's first offset, or None.
@@ -91,7 +91,7 @@ class LeaseReservation:
         Also return for how many of the range's messages that answer holds.
         """
         partition = message.topic_id, message.partition
-        self._read_at_ms[partition] = now_ms
+        self._last_read_at_ms[partition] = now_ms
         for offset, length, first_id in self.offsets.get(partition, ()):
             if 0 <= (skipped := message.offset - offset) < length:
                 return first_id + skipped, min(message.length, length - skipped)
@@ -99,21 +99,21 @@ class LeaseReservation:
 
     def count_leases(self, count: int, now_ms: float) -> None:
         """Record that messages were leased. The more there are, the more the next commit reserves."""
-        self._leased = self._leased + count
-        self._leased_at_ms = now_ms
+        self._leased_count = self._leased_count + count
+        self._last_leased_at_ms = now_ms
 
     def early_lease_ids_end(self, consumer: int, lease_ms: int, now_ms: float) -> int:
         """Return the id below which messages may now be leased to a stream without awaiting a commit.
 
         Return 0 if the reservation does not cover this stream, or leases of this length.
         """
-        for terms in (self._committed, self._proposed):
+        for terms in (self._committed_limits, self._proposed_limits):
             is_named = consumer in terms.consumers and lease_ms <= terms.lease_ms
             if not is_named or now_ms >= terms.usable_until_ms:
                 return 0
-        return min(self._committed.ids_end, self._proposed.ids_end)
+        return min(self._committed_limits.ids_end, self._proposed_limits.ids_end)
 
-    def has_unread(self, ids: range, cursors: Cursors) -> bool:
+    def has_unread_reserved_id(self, ids: range, cursors: Cursors) -> bool:
         """Return whether any of these message ids is reserved for an offset that is not read yet."""
         return any(
             max(ids.start, first_id + max(0, min(cursors[partition]) - offset))
@@ -125,12 +125,12 @@ class LeaseReservation:
     def forget_partition(self, partition: PartitionId) -> None:
         """Drop a partition's reserved offsets, because they no longer mean the same records."""
         self.offsets.pop(partition, None)
-        self._read_at_ms.pop(partition, None)
+        self._last_read_at_ms.pop(partition, None)
 
     @property
     def lapses_at_ms(self) -> float:
         """The time at which a commit should remove the reservation unless it is renewed, or infinity."""
-        return self._proposed.usable_until_ms if self._proposed.consumers else inf
+        return self._proposed_limits.usable_until_ms if self._proposed_limits.consumers else inf
 
     def propose(
         self,
@@ -147,18 +147,18 @@ class LeaseReservation:
         id. `consumers` has the lease length of each Consume stream that should get messages before
         their commit.
         """
-        wanted = RESERVED_MESSAGES_MIN + GROWTH_FACTOR * self._leased
-        self._leased = 0
+        wanted = RESERVED_MESSAGES_MIN + GROWTH_FACTOR * self._leased_count
+        self._leased_count = 0
         if self.inherited_until_ms is not None:
             head.reservation.consumers[:] = self.unreported_consumers
             del head.reservation.offsets[:]
-        elif consumers and now_ms < self._leased_at_ms + RESERVATION_WINDOW_MS:
+        elif consumers and now_ms < self._last_leased_at_ms + RESERVATION_WINDOW_MS:
             ids_end = _id_after(wanted, offered)
             length = 2 * wanted if consumers.keys() == {LOCAL_WORKER_ID} else RESERVED_MESSAGES_MIN
             self._renew_offsets(head, {} if ids_end else cursors, length, now_ms)
             lease_ms = max(consumers.values())
             ids_end = ids_end or head.next_message_id
-            self._proposed = _EarlyLeaseLimits(
+            self._proposed_limits = _EarlyLeaseLimits(
                 consumers, lease_ms, now_ms + RESERVATION_WINDOW_MS, ids_end
             )
             head.ClearField("reservation")
@@ -167,7 +167,7 @@ class LeaseReservation:
             head.reservation.duration_ms = RESERVATION_WINDOW_MS + lease_ms
             head.reservation.until_ms = wall_ms + RESERVATION_WINDOW_MS + lease_ms
         else:
-            self._proposed = _EarlyLeaseLimits()
+            self._proposed_limits = _EarlyLeaseLimits()
             self.offsets = {}
             head.ClearField("reservation")
         for (topic_id, number), reserved in self.offsets.items():
@@ -176,17 +176,17 @@ class LeaseReservation:
 
     def on_committed(self) -> None:
         """Record that the reservation from the last `propose` is committed, so that it may be used."""
-        self._committed = self._proposed
+        self._committed_limits = self._proposed_limits
 
     def _renew_offsets(self, head: QueueHead, cursors: Cursors, length: int, now_ms: float) -> None:
-        self._read_at_ms = {
+        self._last_read_at_ms = {
             partition: at_ms
-            for partition, at_ms in self._read_at_ms.items()
+            for partition, at_ms in self._last_read_at_ms.items()
             if now_ms < at_ms + RESERVATION_WINDOW_MS and partition in cursors
         }
         before = self.offsets
         self.offsets = {}
-        for partition in list(self._read_at_ms)[:PARTITIONS_MAX]:
+        for partition in list(self._last_read_at_ms)[:PARTITIONS_MAX]:
             cursor = max(cursors[partition])
             ranges = before.get(partition, ())
             kept = [each for each in ranges if each.offset + each.length > cursor]

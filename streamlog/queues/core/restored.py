@@ -19,7 +19,7 @@ from streamlog.queues.core.state import (
 from streamlog.queues.v1.queues_pb2 import Cursor, QueueChange
 
 
-def restoring_change(saved: QueueChange) -> QueueChange:
+def change_from_backup(saved: QueueChange) -> QueueChange:
     """Turn a queue's state from a backup into the state change that recreates the queue.
 
     A message that was leased is ready again, and that delivery does not count as an attempt. An entry
@@ -60,18 +60,18 @@ def _check_columns(saved: QueueChange) -> None:
         all(len(getattr(opened, name)) == len(opened.id) for name in names)
         and all(len(getattr(deliveries, name)) == len(deliveries.id) for name in states)
         and all(len(cursor.offsets) == PRIORITY_LEVELS_MAX for cursor in saved.cursors)
-        and all(map(_has_valid_ranges, saved.cursors))
+        and all(map(_has_valid_postponed_ranges, saved.cursors))
         and max(opened.priority, default=0) < PRIORITY_LEVELS_MAX
         and max(deliveries.phase, default=0) <= SENDING
         and frozenset(opened.id).issuperset(deliveries.id)
         and not saved.deleted
-        and _has_valid_holders(saved)
+        and _has_valid_stream_consumers(saved)
     ):
         why = f"the saved state of queue {saved.head.name} is not consistent"
         raise StreamlogError(Reason.INVALID_REQUEST, why)
 
 
-def _has_valid_ranges(cursor: Cursor) -> bool:
+def _has_valid_postponed_ranges(cursor: Cursor) -> bool:
     """Return whether each range of postponed offsets lies below the read position of its priority."""
     return all(
         each.priority < PRIORITY_LEVELS_MAX
@@ -80,7 +80,7 @@ def _has_valid_ranges(cursor: Cursor) -> bool:
     )
 
 
-def _has_valid_holders(saved: QueueChange) -> bool:
+def _has_valid_stream_consumers(saved: QueueChange) -> bool:
     """Return whether each pending Redis stream entry is leased once, to a consumer that exists."""
     rows = saved.deliveries
     offsets = dict(zip(saved.opened.id, saved.opened.offset, strict=True))

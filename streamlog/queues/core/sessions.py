@@ -29,32 +29,32 @@ class SessionStateBudget:
     """
 
     def __init__(self, committed: Callable[[], QueueStates]) -> None:
-        self._committed = committed
-        self._shares = SharedLimit(COORDINATOR_BYTES_MAX)
-        self._charged: dict[str, tuple[str, int]] = {}
-        self._has_counted = False
+        self._committed_queue_states = committed
+        self._memory_limit = SharedLimit(COORDINATOR_BYTES_MAX)
+        self._usage_by_queue: dict[str, tuple[str, int]] = {}
+        self._has_counted_all_queues = False
 
     def set_usage(self, queue: str, user: str, size_bytes: int) -> None:
         """Record the current size of a queue's session states."""
-        self._shares.release(*self._charged.pop(queue, (user, 0)))
+        self._memory_limit.release(*self._usage_by_queue.pop(queue, (user, 0)))
         if size_bytes:
-            self._charged[queue] = user, size_bytes
-            self._shares.take(user, size_bytes)
+            self._usage_by_queue[queue] = user, size_bytes
+            self._memory_limit.take(user, size_bytes)
 
     def check_room(self, user: str, added_bytes: int) -> None:
         """Raise METADATA_TOO_LARGE unless the user's states may grow by this much."""
-        queues = self._committed()
-        if not self._has_counted:  # Some queues may not have started yet.
-            self._has_counted = True
+        queues = self._committed_queue_states()
+        if not self._has_counted_all_queues:  # Some queues may not have started yet.
+            self._has_counted_all_queues = True
             for head in [each.head for each in queues.values() if each.session_states]:
                 self.set_usage(head.name, head.session_user, head.session_bytes)
-        for deleted in [name for name in self._charged if name not in queues]:
+        for deleted in [name for name in self._usage_by_queue if name not in queues]:
             self.set_usage(deleted, "", 0)
-        if not self._shares.may_take(user, added_bytes):
+        if not self._memory_limit.may_take(user, added_bytes):
             raise StreamlogError(
                 Reason.METADATA_TOO_LARGE,
                 f"the session states of all queues of this coordinator are limited to"
-                f" {self._shares.limit:,} bytes{self._shares.explain_refusal(user)}; clear the states of"
+                f" {self._memory_limit.limit:,} bytes{self._memory_limit.describe_user_share(user)}; clear the states of"
                 " finished sessions",
             )
 

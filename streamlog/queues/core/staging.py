@@ -50,7 +50,7 @@ class StagedAcknowledgements:
         self.apply_outcome(producer_id, staged.serial, now, commit=False)
         held = self._queue.open_messages
         if not self._queue.head.HasField("group"):
-            self._check_open(ids)
+            self._check_still_unsettled(ids)
             for row in self._open_rows(ids):
                 before = held.delivery_of(row)
                 history = max(1, before.attempts), before.lease, before.first_at_ms or now.wall_ms
@@ -68,7 +68,7 @@ class StagedAcknowledgements:
         others = (each.bounds for key, each in self.by_producer.items() if key != except_producer)
         return {id_ for each in others for run in map(range, each[::2], each[1::2]) for id_ in run}
 
-    def _check_open(self, ids: Sequence[range]) -> None:
+    def _check_still_unsettled(self, ids: Sequence[range]) -> None:
         queue = self._queue
         for _, _, row in [found for each in ids for found in queue.isolate_rows(each)]:
             if (

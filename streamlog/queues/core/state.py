@@ -207,10 +207,10 @@ class QueueState:
         change = build_change(
             self.head, self.cursors, dict(sorted(self.messages.items())), deliveries
         )
-        add_postponed(change, self.postponed)
+        add_postponed_ranges(change, self.postponed)
         add_definition(change, self.definition, self.owner)
-        add_resolved(change, self.resolved)
-        add_holders(change, self.holders)
+        add_resolved_dead_letters(change, self.resolved)
+        add_stream_consumers(change, self.holders)
         change.session_locks.update(self.session_locks)
         change.session_states.update(self.session_states)
         change.staged.update(self.staged)
@@ -295,7 +295,7 @@ def add_definition(change: QueueChange, definition: QueueDefinition, owner: Owne
         change.owner.CopyFrom(owner)
 
 
-def add_postponed(
+def add_postponed_ranges(
     change: QueueChange, ranges: Mapping[PartitionId, Sequence[PostponedRange]]
 ) -> None:
     """Add the offset ranges of postponed messages to each read position in a `QueueChange`."""
@@ -304,13 +304,17 @@ def add_postponed(
             cursor.postponed.add(**each._asdict())
 
 
-def add_resolved(change: QueueChange, resolved: Mapping[PartitionId, ResolvedOffsets]) -> None:
+def add_resolved_dead_letters(
+    change: QueueChange, resolved: Mapping[PartitionId, ResolvedOffsets]
+) -> None:
     """Add the offsets of the redriven or purged dead letters to a `QueueChange`."""
     for (topic_id, number), each in sorted(resolved.items()):
         change.resolved.add(topic_id=topic_id, partition=number, **each._asdict())
 
 
-def add_holders(change: QueueChange, holders: Mapping[bytes, StreamConsumer | None]) -> None:
+def add_stream_consumers(
+    change: QueueChange, holders: Mapping[bytes, StreamConsumer | None]
+) -> None:
     """Add the consumers of a Redis consumer group to a `QueueChange`. None marks a deleted consumer."""
     for name, each in sorted(holders.items()):
         change.holders.add(name=name, **(each._asdict() if each else {"deleted": True}))
@@ -322,7 +326,7 @@ def _check_queue_limit(state: QueueStates, name: str, user: str) -> None:
     held = sum(each.owner.user == user for each in state.values())
     if not shares.available_to_user(QUEUES_MAX, len(state), held):
         why = f"the coordinator of {name} has {len(state)} queues, and its limit is {QUEUES_MAX}"
-        why += shares.explain_refusal(user, held)
+        why += shares.describe_user_share(user, held)
         raise StreamlogError(Reason.TOO_MANY_QUEUES, why, {"queue": name})
 
 
@@ -334,7 +338,7 @@ def _apply_change(before: QueueState, change: QueueChange) -> QueueState:
         if not each.offsets:
             del cursors[each.topic_id, each.partition]
         if postponed or each.postponed:
-            postponed = _changed_postponed(postponed, each)
+            postponed = _updated_postponed_ranges(postponed, each)
     messages = before.messages.copy()
     deliveries = before.deliveries.copy()
     messages.update(_from_columns(MessageRange, change.opened))
@@ -356,7 +360,7 @@ def _apply_change(before: QueueState, change: QueueChange) -> QueueState:
         )
         if not saved.bounds:
             del resolved[saved.topic_id, saved.partition]
-    holders = _changed_holders(before, change) if change.holders else before.holders
+    holders = _updated_stream_consumers(before, change) if change.holders else before.holders
     locks = _apply_map_changes(before.session_locks, change.session_locks)
     states = _apply_map_changes(before.session_states, change.session_states)
     staged = _apply_map_changes(before.staged, change.staged) if change.staged else before.staged
@@ -366,7 +370,7 @@ def _apply_change(before: QueueState, change: QueueChange) -> QueueState:
     )
 
 
-def _changed_postponed(
+def _updated_postponed_ranges(
     before: Mapping[PartitionId, Sequence[PostponedRange]], cursor: Cursor
 ) -> Mapping[PartitionId, Sequence[PostponedRange]]:
     partition = (cursor.topic_id, cursor.partition)
@@ -394,7 +398,9 @@ def _apply_map_changes(
     return after
 
 
-def _changed_holders(before: QueueState, change: QueueChange) -> dict[bytes, StreamConsumer]:
+def _updated_stream_consumers(
+    before: QueueState, change: QueueChange
+) -> dict[bytes, StreamConsumer]:
     holders = dict(before.holders)
     for each in change.holders:
         holders[each.name] = StreamConsumer(each.id, each.seen_at_ms, each.active_at_ms)

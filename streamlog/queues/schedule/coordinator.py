@@ -91,7 +91,7 @@ class ScheduleCoordinator(
     ) -> None:
         super().__init__(group, ScheduleMachine(), codec, clock, settings)
         self._topic_access = topic_access
-        self._caught_up = caught_up
+        self._metadata_caught_up = caught_up
 
     def now_ms(self) -> int:
         """Return the cluster's time.
@@ -118,7 +118,7 @@ class ScheduleCoordinator(
             execute=self.execute,
             topic_access=self._topic_access,
             now_ms=self.now_ms,
-            caught_up=self._caught_up,
+            caught_up=self._metadata_caught_up,
         )
         return ScheduleSenders(lambda: self.state, make)
 

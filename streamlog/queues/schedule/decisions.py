@@ -71,16 +71,18 @@ def _check_room(state: ScheduleStates, user: str, size_bytes: int) -> None:
     holdings = _usage_by_user(state)
     held = holdings.get(user, ScheduleUsage())
     if not shares.available_to_user(PENDING_MAX, count, held.pending):
-        raise _schedule_full_error(count, used_bytes, shares.explain_refusal(user, held.pending))
+        raise _schedule_full_error(
+            count, used_bytes, shares.describe_user_share(user, held.pending)
+        )
     if size_bytes > shares.available_to_user(PENDING_BYTES_MAX, used_bytes, held.pending_bytes):
         raise _schedule_full_error(
-            count, used_bytes, shares.explain_refusal(user, held.pending_bytes)
+            count, used_bytes, shares.describe_user_share(user, held.pending_bytes)
         )
     # Pending messages end whether or not there is room, so a user can exceed this limit.
-    ended = shares.capped_total(ENDED_MAX, (each.ended for each in holdings.values()))
+    ended = shares.total_capped_per_user(ENDED_MAX, (each.ended for each in holdings.values()))
     if not shares.available_to_user(ENDED_MAX, ended, held.ended):
         why = f"the topic's coordinator remembers {ENDED_MAX:,} recent ids, which is its limit"
-        why += shares.explain_refusal(user, held.ended)
+        why += shares.describe_user_share(user, held.ended)
         raise StreamlogError(Reason.OVERLOADED, why, retry_after_ms=1_000)
 
 

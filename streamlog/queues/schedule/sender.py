@@ -50,9 +50,9 @@ class ScheduleSender:
 
         `caught_up` is set once the node has the metadata that it missed while down.
         """
-        self._caught_up = caught_up
+        self._metadata_caught_up = caught_up
         self._topic_id = topic_id
-        self._execute = execute
+        self._execute_command = execute
         self._topic_access = topic_access
         self._now_ms = now_ms
         self._fenced_append = Outbox()
@@ -66,7 +66,7 @@ class ScheduleSender:
         so these must not be sent in this round, whatever permission returns."""
         self._logged_holds: dict[bytes, str] = {}
         """The holds that were logged."""
-        self._wall_ahead_ms = self._keep_ids_until_ms = -inf
+        self._wall_clock_offset_ms = self._keep_ids_until_ms = -inf
         self.changed = asyncio.Event()
         self.problem = ""
 
@@ -92,11 +92,11 @@ class ScheduleSender:
         now_ms = self._now_ms()
         ended_ms = next((each.time_ms for each in schedule.ended), inf)
         forget_ms = ended_ms + decisions.ID_RETENTION_MS + FORGET_DELAY_MS
-        forget_ms = max(forget_ms, now_ms + self._keep_ids_for_ms(now_ms))
+        forget_ms = max(forget_ms, now_ms + self._remaining_id_hold_ms(now_ms))
         if self._topic_access.is_deleted(topic_id):
-            await self._execute(partial(decisions.drop_schedule, topic_id))
+            await self._execute_command(partial(decisions.drop_schedule, topic_id))
         elif forget_ms < now_ms:
-            await self._execute(partial(decisions.forget_old_ids, topic_id, now_ms))
+            await self._execute_command(partial(decisions.forget_old_ids, topic_id, now_ms))
         elif schedule.round is not None:
             await self._send_round(schedule, schedule.round, now_ms)
             self.problem = ""
@@ -119,7 +119,7 @@ class ScheduleSender:
                 due.allowed,
                 now_ms,
             )
-            await self._execute(begin)
+            await self._execute_command(begin)
         else:
             self.problem = ""
             sleep_ms = min(min(due.next_ms, forget_ms) + 1 - now_ms, SLEEP_MS_MAX)
@@ -135,7 +135,7 @@ class ScheduleSender:
     def _find_due_owners(self, schedule: TopicSchedule, now_ms: int) -> holds.DueOwners:
         topic = self._require_topic()
         due = holds.find_due_owners(self._topic_access.view, topic, schedule, now_ms)
-        if not self._caught_up.is_set() and (due.held or any(due.allowed)):
+        if not self._metadata_caught_up.is_set() and (due.held or any(due.allowed)):
             raise leader_unavailable_error(
                 "the coordinator has just started, and may have missed a revocation"
             )
@@ -143,16 +143,16 @@ class ScheduleSender:
         self._logged_holds = due.held
         return due
 
-    def _keep_ids_for_ms(self, now_ms: int) -> float:
+    def _remaining_id_hold_ms(self, now_ms: int) -> float:
         """Return how much longer the ids of sent messages must be kept because the clock may have jumped.
 
         After a jump forward, ids look old although the calls that made them may still be retried. A new
         sender cannot rule out such a jump.
         """
         monotonic_ms = asyncio.get_running_loop().time() * 1_000
-        before_ms = self._wall_ahead_ms
-        self._wall_ahead_ms = now_ms - monotonic_ms
-        if self._wall_ahead_ms > before_ms + CLOCK_JUMP_MS:
+        before_ms = self._wall_clock_offset_ms
+        self._wall_clock_offset_ms = now_ms - monotonic_ms
+        if self._wall_clock_offset_ms > before_ms + CLOCK_JUMP_MS:
             self._keep_ids_until_ms = monotonic_ms + JUMP_HOLD_FRACTION * decisions.ID_RETENTION_MS
         return self._keep_ids_until_ms - monotonic_ms
 
@@ -176,7 +176,7 @@ class ScheduleSender:
             if is_own and partition not in self._tried_partitions and held_reason(entry.owner):
                 self._withdrawn_ids[id_] = None
         if withdrawn := [each for each in round_.ids if each in self._withdrawn_ids]:
-            await self._execute(
+            await self._execute_command(
                 partial(decisions.withdraw_from_round, self._topic_id, round_, withdrawn)
             )
             return
@@ -200,4 +200,6 @@ class ScheduleSender:
         for error in await asyncio.gather(*appends, return_exceptions=True):
             if error is not None:
                 raise error
-        await self._execute(partial(decisions.end_round, self._topic_id, round_, self._now_ms()))
+        await self._execute_command(
+            partial(decisions.end_round, self._topic_id, round_, self._now_ms())
+        )

@@ -107,17 +107,17 @@ class ScheduleService(CoordinatorForwarder[ScheduleCoordinator]):
         return response.SerializeToString()
 
     async def _answer_forwarded(
-        self, method: _Method, at: LocalPartition, request: Any, owner: Owner | None
+        self, method: _ScheduleMethod, at: LocalPartition, request: Any, owner: Owner | None
     ) -> Any:
         await require_topics(self._view, [request.topic])
         topic = self._view.topic(request.topic)
         assert topic is not None
         return await method.answer(
-            _Context(self._local_coordinator(at), topic, owner, self._topic_access), request
+            _CallContext(self._local_coordinator(at), topic, owner, self._topic_access), request
         )
 
 
-class _Context(NamedTuple):
+class _CallContext(NamedTuple):
     """The context that a method needs at the coordinator, besides its request."""
 
     coordinator: ScheduleCoordinator
@@ -126,12 +126,14 @@ class _Context(NamedTuple):
     topic_access: TopicAccess
 
 
-async def _handle_schedule(context: _Context, request: pb.ScheduleRequest) -> object:
+async def _handle_schedule(context: _CallContext, request: pb.ScheduleRequest) -> object:
     at = context.coordinator
     topic = context.topic
     if not (0 < len(request.id.encode()) <= ID_BYTES_MAX and request.id.isprintable()):
         shown = request.id[: ID_BYTES_MAX + 1]
-        raise _invalid(f"id is {shown!r}; give 1 to {ID_BYTES_MAX} bytes of printable text")
+        raise _invalid_request_error(
+            f"id is {shown!r}; give 1 to {ID_BYTES_MAX} bytes of printable text"
+        )
     due_ms = _checked_due_ms(request.due, at.now_ms())
     record = _checked_record(topic, request)
     whole, untraced = _fingerprints(request)
@@ -164,28 +166,30 @@ def _fingerprints(request: pb.ScheduleRequest) -> tuple[int, int]:
     return whole, zlib.crc32(untraced.SerializeToString(deterministic=True))
 
 
-async def _handle_cancel(context: _Context, request: pb.CancelScheduledRequest) -> object:
+async def _handle_cancel(context: _CallContext, request: pb.CancelScheduledRequest) -> object:
     at = context.coordinator
     topic = context.topic
     return await at.execute(partial(decisions.cancel, topic.topic_id, request.id, at.now_ms()))
 
 
-async def _handle_reschedule(context: _Context, request: pb.RescheduleRequest) -> object:
+async def _handle_reschedule(context: _CallContext, request: pb.RescheduleRequest) -> object:
     at = context.coordinator
     topic = context.topic
     due_ms = _checked_due_ms(request.due, at.now_ms())
     return await at.execute(partial(decisions.move, topic.topic_id, request.id, due_ms))
 
 
-async def _handle_list(context: _Context, request: pb.ListScheduledRequest) -> object:
+async def _handle_list(context: _CallContext, request: pb.ListScheduledRequest) -> object:
     at = context.coordinator
     topic = context.topic
     limit = request.limit if request.HasField("limit") else PAGE_MESSAGES
     if limit > PAGE_MESSAGES_MAX:
-        raise _invalid(f"limit is {limit}; allowed are 0 to {PAGE_MESSAGES_MAX:,}")
+        raise _invalid_request_error(f"limit is {limit}; allowed are 0 to {PAGE_MESSAGES_MAX:,}")
     token = re.fullmatch(r"(-?[0-9]{1,19})\.([0-9]{1,20})", request.page_token)
     if request.page_token and not token:
-        raise _invalid(f"page_token is {request.page_token[:50]!r}; give a page's next_page_token")
+        raise _invalid_request_error(
+            f"page_token is {request.page_token[:50]!r}; give a page's next_page_token"
+        )
     schedule = await at.read(lambda state: state.get(topic.topic_id, EMPTY_SCHEDULE))
     start = (int(token[1]), int(token[2])) if token else ()
     entries = list(islice(schedule.pending.starting_at(start), limit + 1))
@@ -209,28 +213,30 @@ async def _handle_list(context: _Context, request: pb.ListScheduledRequest) -> o
     return page
 
 
-class _Method(NamedTuple):
+class _ScheduleMethod(NamedTuple):
     request: type[Message]
     response: type[Message]
-    answer: Callable[[_Context, Any], Awaitable[object]]
+    answer: Callable[[_CallContext, Any], Awaitable[object]]
 
 
 _METHODS: Final = {
-    "Schedule": _Method(pb.ScheduleRequest, pb.ScheduleResponse, _handle_schedule),
-    "ListScheduled": _Method(pb.ListScheduledRequest, pb.ListScheduledResponse, _handle_list),
-    "CancelScheduled": _Method(
+    "Schedule": _ScheduleMethod(pb.ScheduleRequest, pb.ScheduleResponse, _handle_schedule),
+    "ListScheduled": _ScheduleMethod(
+        pb.ListScheduledRequest, pb.ListScheduledResponse, _handle_list
+    ),
+    "CancelScheduled": _ScheduleMethod(
         pb.CancelScheduledRequest, pb.CancelScheduledResponse, _handle_cancel
     ),
-    "Reschedule": _Method(pb.RescheduleRequest, pb.RescheduleResponse, _handle_reschedule),
+    "Reschedule": _ScheduleMethod(pb.RescheduleRequest, pb.RescheduleResponse, _handle_reschedule),
 }
 
 
 def _checked_due_ms(due: pb.DueTime, now_ms: int) -> int:
     if due.WhichOneof("time") is None:
-        raise _invalid("due is empty; give delay_ms or at_ms")
+        raise _invalid_request_error("due is empty; give delay_ms or at_ms")
     due_ms = due.at_ms if due.HasField("at_ms") else now_ms + due.delay_ms
     if abs(due_ms - now_ms) > DELAY_MS_MAX:  # A time far in the past was given in seconds.
-        raise _invalid(
+        raise _invalid_request_error(
             f"the due time is {due_ms} in Unix milliseconds, and it is {now_ms} now;"
             f" they may be {DELAY_DAYS_MAX:,} days apart"
         )
@@ -239,10 +245,14 @@ def _checked_due_ms(due: pb.DueTime, now_ms: int) -> int:
 
 def _checked_record(topic: Topic, request: pb.ScheduleRequest) -> Record:
     if len(request.headers) > HEADERS_MAX:
-        raise _invalid(f"there are {len(request.headers)} headers; allowed are {HEADERS_MAX}")
+        raise _invalid_request_error(
+            f"there are {len(request.headers)} headers; allowed are {HEADERS_MAX}"
+        )
     for header in request.headers:
         if not 0 < (size := len(header.name.encode())) <= HEADER_NAME_BYTES_MAX:
-            raise _invalid(f"a header's name has {size} bytes; give 1 to {HEADER_NAME_BYTES_MAX}")
+            raise _invalid_request_error(
+                f"a header's name has {size} bytes; give 1 to {HEADER_NAME_BYTES_MAX}"
+            )
     if topic.config.is_compacted and not request.HasField("key"):
         raise missing_key_error(topic.name, f"the scheduled message {request.id!r}")
     record = Record(
@@ -260,5 +270,5 @@ def _checked_record(topic: Topic, request: pb.ScheduleRequest) -> Record:
     return record
 
 
-def _invalid(why: str) -> StreamlogError:
+def _invalid_request_error(why: str) -> StreamlogError:
     return StreamlogError(Reason.INVALID_REQUEST, why)

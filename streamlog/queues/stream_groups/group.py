@@ -9,7 +9,7 @@ from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.queue import QueueConfig
 from streamlog.model.text import format_duration
 from streamlog.partitions.leader_calls import leader_unavailable_error
-from streamlog.queues.core.dispatcher import QueueDispatcher, allows_runs
+from streamlog.queues.core.dispatcher import QueueDispatcher, allows_message_runs
 from streamlog.queues.core.pending import PendingEntryList
 from streamlog.queues.core.staging import StagedAcknowledgements
 from streamlog.queues.core.state import DELAYED, READY, QueueState
@@ -41,7 +41,7 @@ class RunningStreamGroup:
         topic_access: TopicAccess,
         staging: StagedAcknowledgements,
     ) -> None:
-        self._staging = staging
+        self._staged_acks = staging
         self._dispatcher = dispatcher
         self._intake = intake
         self._topic_access = topic_access
@@ -50,7 +50,7 @@ class RunningStreamGroup:
         self.topic_id = dispatcher.head.group.topic_id
         self.pending = pending = PendingEntryList(dispatcher, stored)
         self.new_entries = NewEntryDelivery(dispatcher, pending, workers, intake, topic_access)
-        self._pending_entries = PendingEntryRequests(pending, topic_access, self._now)
+        self._pending_entry_requests = PendingEntryRequests(pending, topic_access, self._now)
         self._latest_attempts: dict[int, pb.GroupRequest] = {}
         """The newest attempt of each running call. A lost connection may leave an older one."""
 
@@ -61,7 +61,11 @@ class RunningStreamGroup:
         """
         config = QueueConfig.from_overrides(after.settings)
         before = self._dispatcher.definition
-        if after.bindings != before.bindings or config.dead_letter_topic or not allows_runs(config):
+        if (
+            after.bindings != before.bindings
+            or config.dead_letter_topic
+            or not allows_message_runs(config)
+        ):
             why = (
                 f"queue {self._dispatcher.head.name} is the consumer group of a Redis stream, so its"
                 " bindings, order, priority.levels and dead.letter.topic cannot be changed"
@@ -76,7 +80,9 @@ class RunningStreamGroup:
         for id_ in self.pending.lowest_and_highest()[:1]:
             delivery = self.pending.delivery(id_)
             if (idle_ms := self._now().wall_ms - delivery.until_ms) >= ABANDONED_MS:
-                name = self.pending.holder_names[delivery.holder].decode(errors="backslashreplace")
+                name = self.pending.consumer_names[delivery.holder].decode(
+                    errors="backslashreplace"
+                )
                 yield (
                     f"the Redis consumer {name!r} has not acknowledged entry {id_[0]}-{id_[1]} for"
                     f" {format_duration(idle_ms)}, so another should claim it with XAUTOCLAIM"
@@ -90,7 +96,7 @@ class RunningStreamGroup:
         """
         self._latest_attempts[request.call_id] = request
         try:
-            response = await self._decide(request)
+            response = await self._apply_request(request)
         finally:
             if self._latest_attempts.get(request.call_id) is request:
                 del self._latest_attempts[request.call_id]
@@ -100,11 +106,11 @@ class RunningStreamGroup:
         self._commits.check_running()
         return response, commits
 
-    async def _decide(self, request: pb.GroupRequest) -> pb.GroupResponse:
+    async def _apply_request(self, request: pb.GroupRequest) -> pb.GroupResponse:
         if request.verb in _DELIVERING_VERBS:
             return await self._deliver(request)
         if request.verb == pb.GROUP_VERB_LIST_PENDING:
-            return self._pending_entries.list_entries(request)
+            return self._pending_entry_requests.list_entries(request)
         if request.verb == pb.GROUP_VERB_DESCRIBE:
             return pb.GroupResponse(groups=[await self.status(with_holders=True)])
         group = self._dispatcher.head.group
@@ -124,13 +130,13 @@ class RunningStreamGroup:
 
         readable = await self._readable_offsets()
         check_current()
-        self.pending.touch_holder(request.holder, self._now().wall_ms)
+        self.pending.touch_consumer(request.holder, self._now().wall_ms)
         if request.verb == pb.GROUP_VERB_TAKE:
             return await self.new_entries.take(request, readable, check_current)
         again = (
-            self._pending_entries.claim
+            self._pending_entry_requests.claim
             if request.verb == pb.GROUP_VERB_CLAIM
-            else self._pending_entries.reread
+            else self._pending_entry_requests.reread
         )
         return await again(request, readable)
 
@@ -140,27 +146,27 @@ class RunningStreamGroup:
         match request.verb:
             case pb.GROUP_VERB_ACKNOWLEDGE:
                 ids = [id_from_proto(each) for each in request.ids]
-                counted = self._staging.staged_ids() & set(map(pending.row_of, ids))
+                counted = self._staged_acks.staged_ids() & set(map(pending.message_id_of, ids))
                 return sum(pending.close(each, "acknowledged") for each in ids) - len(counted)
             case pb.GROUP_VERB_ADD_HOLDER:
                 if is_new := request.holder not in pending.holders:
-                    pending.touch_holder(request.holder, self._now().wall_ms)
+                    pending.touch_consumer(request.holder, self._now().wall_ms)
                 return int(is_new)
             case pb.GROUP_VERB_DELETE_HOLDER:
-                return pending.delete_holder(request.holder)
+                return pending.delete_consumer(request.holder)
             case pb.GROUP_VERB_GIVE_BACK:
-                for each in (ids := self.new_entries.entries_of_call(request)):
+                for each in (ids := self.new_entries.entries_from_earlier_attempts(request)):
                     pending.release(each)
                 return len(ids)
             case pb.GROUP_VERB_SET_ID:
                 self._intake.stop_readers()
                 self._dispatcher.restart_at({(self.topic_id, 0): request.offset})
                 self._intake.sync_readers()
-                self.start_after(id_from_proto(request.first))
+                self.set_start_id(id_from_proto(request.first))
                 return 1
         raise StreamlogError(Reason.INVALID_REQUEST, f"the verb {request.verb} is not known")
 
-    def start_after(self, id_: tuple[int, int]) -> None:
+    def set_start_id(self, id_: tuple[int, int]) -> None:
         """Record that the group, whose position was reset, delivers only the entries after this id."""
         self._dispatcher.head.group.after.CopyFrom(id_to_proto(id_))
         self._dispatcher.head.group.last_delivered.CopyFrom(id_to_proto(id_))

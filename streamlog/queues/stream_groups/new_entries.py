@@ -51,7 +51,7 @@ class NewEntryDelivery:
         topic_access: TopicAccess,
     ) -> None:
         self._dispatcher = dispatcher
-        self._pending = pending
+        self._pending_entries = pending
         self._workers = workers
         self._intake = intake
         self._topic_access = topic_access
@@ -67,7 +67,7 @@ class NewEntryDelivery:
         """Wait until it is this caller's turn, and `take` would return entries or an error."""
         self.waiting_count += 1
         try:
-            with self._workers.attached(_Waiter(), user, self.notify):
+            with self._workers.attach_receiver(_Waiter(), user, self.notify):
                 async with self._waiter_lock:
                     while (left_ms := self._wait_ms()) > 0:
                         with suppress(TimeoutError):
@@ -81,7 +81,7 @@ class NewEntryDelivery:
         """Return how long the first waiting consumer must still wait, which may be infinity."""
         self._workers.commits.check_running()
         self._check_not_stuck()
-        if not self._dispatcher.open_messages.has_offers():
+        if not self._dispatcher.open_messages.has_deliverable():
             return inf
         due_ms = max(self._dispatcher.next_delivery_ms, self._turn_ends_ms)
         left_ms = due_ms - self._workers.current_time().monotonic_ms
@@ -101,9 +101,9 @@ class NewEntryDelivery:
             )
             raise StreamlogError(Reason.INVALID_REQUEST, why + " Acknowledge some with XACK.")
 
-    def entries_of_call(self, request: GroupRequest) -> list[PendingId]:
+    def entries_from_earlier_attempts(self, request: GroupRequest) -> list[PendingId]:
         """Return the ids of the entries that earlier attempts of this call gave to the consumer."""
-        pending = self._pending
+        pending = self._pending_entries
         ids = pending.ids(holder.id) if (holder := pending.holders.get(request.holder)) else ()
         return [each for each in ids if pending.delivery(each).lease == request.call_id]
 
@@ -116,13 +116,15 @@ class NewEntryDelivery:
         """
         queue = self._dispatcher
         page = EntryPage(request.count)
-        if request.is_repeated and (ids := self.entries_of_call(request)):
-            found = await self._topic_access.read_records(list(map(self._pending.message, ids)))
+        if request.is_repeated and (ids := self.entries_from_earlier_attempts(request)):
+            found = await self._topic_access.read_records(
+                list(map(self._pending_entries.message, ids))
+            )
             for id_, parts in zip(ids, found, strict=True):
                 page.add(id_, parts[0].records[0] if parts else None)
         while page.room and queue.next_delivery_ms <= self._workers.current_time().monotonic_ms:
-            if queue.open_messages.has_offers():
-                await self._take_from_first_row(request, readable, page, check_current)
+            if queue.open_messages.has_deliverable():
+                await self._take_from_first_range(request, readable, page, check_current)
                 continue
             is_behind = min(queue.cursors.get(self._partition, (inf,))) < readable.stop
             if not (
@@ -136,7 +138,7 @@ class NewEntryDelivery:
             self._check_not_stuck()
         return page.response
 
-    async def _take_from_first_row(
+    async def _take_from_first_range(
         self,
         request: GroupRequest,
         readable: range,
@@ -145,7 +147,7 @@ class NewEntryDelivery:
     ) -> None:
         queue = self._dispatcher
         held = self._dispatcher.open_messages
-        first, length = next(held.offered_rows())
+        first, length = next(held.deliverable_row_lengths())
         row = held.messages[first]
         length = min(length, page.room_for(row.size_bytes))
         (parts,) = await self._topic_access.read_records([row.subrange(0, length)])
@@ -169,10 +171,10 @@ class NewEntryDelivery:
                 dropped = queue.drop_messages(range(first + index, first + index + 1))
                 queue.total_increments["deleted" if is_deleted else "filtered"] += dropped
                 continue
-            holder = holder or self._pending.touch_holder(
+            holder = holder or self._pending_entries.touch_consumer(
                 request.holder, now.wall_ms, is_active=True
             )
-            self._pending.add(first + index, id_[0], holder, request.call_id, now.wall_ms)
+            self._pending_entries.add(first + index, id_[0], holder, request.call_id, now.wall_ms)
             page.add(id_, record)
             last = max(last, id_)
         group.last_delivered.CopyFrom(id_to_proto(last))

@@ -30,13 +30,13 @@ class PendingEntryRequests:
     def __init__(
         self, pending: PendingEntryList, topic_access: TopicAccess, now: Callable[[], ClockReading]
     ) -> None:
-        self._pending = pending
+        self._pending_entries = pending
         self._topic_access = topic_access
         self._now = now
 
     def list_entries(self, request: GroupRequest) -> GroupResponse:
         """Return the entries in a range of ids, without their records."""
-        pending = self._pending
+        pending = self._pending_entries
         page = EntryPage(request.count)
         holder = ANY_HOLDER
         if request.HasField("holder"):
@@ -52,7 +52,7 @@ class PendingEntryRequests:
             if (idle_ms := self._idle_ms(id_)) >= request.idle_ms_min:
                 entry = page.add(id_)
                 delivery = pending.delivery(id_)
-                entry.holder = pending.holder_names[delivery.holder]
+                entry.holder = pending.consumer_names[delivery.holder]
                 entry.idle_ms = idle_ms
                 entry.deliveries = delivery.attempts
         return page.response
@@ -62,7 +62,7 @@ class PendingEntryRequests:
 
         A deleted one has no record, and stays pending.
         """
-        pending = self._pending
+        pending = self._pending_entries
         page = EntryPage(request.count)
         holder = pending.holders[request.holder].id
         for id_ in list(islice(pending.ids(holder, id_from_proto(request.first)), page.room + 1)):
@@ -72,7 +72,7 @@ class PendingEntryRequests:
             record = await self._read_record(id_, readable)
             if (
                 id_ in pending
-                and pending.holder_names[pending.delivery(id_).holder] == request.holder
+                and pending.consumer_names[pending.delivery(id_).holder] == request.holder
             ):
                 page.add(id_, record)
                 if record is not None:
@@ -84,7 +84,7 @@ class PendingEntryRequests:
 
         Entries with deleted records stop being pending.
         """
-        pending = self._pending
+        pending = self._pending_entries
         page = EntryPage(request.count)
         looks = SCANNED_PER_CLAIM * page.room
         scanned = islice(pending.ids(first=id_from_proto(request.first)), looks + 1)
@@ -104,31 +104,33 @@ class PendingEntryRequests:
         return page.response
 
     def _may_claim(self, id_: PendingId, request: GroupRequest) -> bool:
-        return id_ in self._pending and (
+        return id_ in self._pending_entries and (
             self._idle_ms(id_) >= request.idle_ms_min or self._was_delivered_by_call(id_, request)
         )
 
     def _was_delivered_by_call(self, id_: PendingId, request: GroupRequest) -> bool:
-        return request.is_repeated and self._pending.delivery(id_).lease == request.call_id
+        return request.is_repeated and self._pending_entries.delivery(id_).lease == request.call_id
 
     def _idle_ms(self, id_: PendingId) -> int:
-        return max(0, self._now().wall_ms - self._pending.delivery(id_).until_ms)
+        return max(0, self._now().wall_ms - self._pending_entries.delivery(id_).until_ms)
 
     async def _read_record(self, id_: PendingId, readable: range) -> Record | None:
-        if id_[1] < readable.start or id_ not in self._pending:  # The cache outlasts a trim.
+        if (
+            id_[1] < readable.start or id_ not in self._pending_entries
+        ):  # The cache outlasts a trim.
             return None
-        (parts,) = await self._topic_access.read_records([self._pending.message(id_)])
+        (parts,) = await self._topic_access.read_records([self._pending_entries.message(id_)])
         return parts[0].records[0] if parts else None
 
     def _redeliver(self, id_: PendingId, request: GroupRequest, *, is_active: bool) -> None:
         if self._was_delivered_by_call(id_, request):
             return
-        pending = self._pending
+        pending = self._pending_entries
         now_ms = self._now().wall_ms
         added = 0 if request.ids_only else 1
         deliveries = min(pending.delivery(id_).attempts + added, DELIVERIES_MAX)
         if request.HasField("deliveries"):
             deliveries = request.deliveries
-        holder = pending.touch_holder(request.holder, now_ms, is_active=is_active)
+        holder = pending.touch_consumer(request.holder, now_ms, is_active=is_active)
         at_ms = now_ms - request.idle_ms if request.idle_ms <= now_ms else now_ms
         pending.redeliver(id_, holder, request.call_id, at_ms, deliveries)

@@ -43,7 +43,7 @@ def logical_type(node: AvroType) -> str | None:
     return None if node.kind == "fixed" and node.size != 16 else name
 
 
-def from_stored(node: AvroType, name: str, stored: Any, *, native: bool) -> Any:
+def decode_logical_value(node: AvroType, name: str, stored: Any, *, native: bool) -> Any:
     """Convert the raw Avro value of a logical type, such as a date's day count, to a Python object.
 
     Without `native`, return the object's text instead. A value out of range is returned unchanged.
@@ -79,7 +79,7 @@ def _python_value(node: AvroType, name: str, stored: Any) -> Any:
     return (_LOCAL_EPOCH if name.startswith("local") else _EPOCH) + elapsed
 
 
-def to_stored(node: AvroType, name: str, value: Any) -> Any:
+def encode_logical_value(node: AvroType, name: str, value: Any) -> Any:
     """Convert a date, time, decimal or UUID, or its text, to the raw value that Avro stores for it.
 
     Any other value is returned unchanged, so the raw number of a date or a time is also accepted.

@@ -10,7 +10,7 @@ from __future__ import annotations
 import struct
 from typing import Any, Final
 
-from streamlog.schemas.avro.logical import from_stored, logical_type
+from streamlog.schemas.avro.logical import decode_logical_value, logical_type
 from streamlog.schemas.avro.types import AvroType
 from streamlog.schemas.errors import InvalidPayload
 from streamlog.schemas.json_text import shortest_float32, to_json_scalar
@@ -30,11 +30,11 @@ def decode_avro(root: AvroType, payload: bytes, *, native: bool) -> Any:
 
 
 class _Reader:
-    __slots__ = ("_budget", "_native", "_payload", "position")
+    __slots__ = ("_budget", "_payload", "_returns_python_types", "position")
 
     def __init__(self, payload: bytes, native: bool) -> None:
         self._payload = payload
-        self._native = native
+        self._returns_python_types = native
         self._budget = payload_budget(len(payload))
         self.position = 0
 
@@ -55,7 +55,7 @@ class _Reader:
             return self._read_record(node, depth + 1)
         elif kind in _FLOAT_STRUCTS:
             (value,) = _FLOAT_STRUCTS[kind].unpack(self._read_bytes(_FLOAT_STRUCTS[kind].size))
-            if kind == "float" and not self._native:
+            if kind == "float" and not self._returns_python_types:
                 value = shortest_float32(value)
         elif kind == "boolean":
             (byte,) = self._read_bytes(1)
@@ -69,8 +69,8 @@ class _Reader:
         else:
             value = self._read_bytes(node.size if kind == "fixed" else self._read_integer(64))
         if node.properties and (logical := logical_type(node)):
-            value = from_stored(node, logical, value, native=self._native)
-        return value if self._native else to_json_scalar(value)
+            value = decode_logical_value(node, logical, value, native=self._returns_python_types)
+        return value if self._returns_python_types else to_json_scalar(value)
 
     def _read_record(self, node: AvroType, depth: int) -> dict[str, Any]:
         self._spend_budget(len(node.fields), depth)

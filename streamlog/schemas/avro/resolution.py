@@ -10,7 +10,7 @@ from typing import Final
 from streamlog.schemas.avro.types import AvroField, AvroType, relative_name
 from streamlog.schemas.errors import shorten
 from streamlog.schemas.limits import PROBLEMS_MAX
-from streamlog.schemas.schema import Comparison
+from streamlog.schemas.schema import CompatibilityCheckContext
 
 _PROMOTIONS: Final = {
     "int": ("long", "float", "double"),
@@ -22,10 +22,10 @@ _PROMOTIONS: Final = {
 """The other kinds that can read each kind."""
 
 
-class AvroResolver:
+class AvroCompatibilityChecker:
     """Checks whether one Avro schema (the reader) can read data written with another (the writer)."""
 
-    def __init__(self, comparison: Comparison) -> None:
+    def __init__(self, comparison: CompatibilityCheckContext) -> None:
         self._comparison = comparison
         self._problems_by_record_pair: dict[tuple[AvroType, AvroType], list[str]] = {}
         """The problems of each pair of records.

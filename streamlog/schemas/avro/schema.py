@@ -11,16 +11,16 @@ from typing import Any, Final, Self
 import fastavro
 from fastavro.schema import SchemaParseException, UnknownType
 
-from streamlog.schemas.avro.logical import from_stored, logical_type
+from streamlog.schemas.avro.logical import decode_logical_value, logical_type
 from streamlog.schemas.avro.printing import to_text
 from streamlog.schemas.avro.reading import decode_avro
-from streamlog.schemas.avro.resolution import AvroResolver
-from streamlog.schemas.avro.types import AvroType, invalid_avro_error, link_types
+from streamlog.schemas.avro.resolution import AvroCompatibilityChecker
+from streamlog.schemas.avro.types import AvroType, build_type_graph, invalid_avro_error
 from streamlog.schemas.avro.writing import AvroValueConverter
 from streamlog.schemas.errors import InvalidPayload, InvalidSchema, short_repr, shorten
 from streamlog.schemas.json_text import load_schema, to_json_scalar
 from streamlog.schemas.limits import CHECK_STEPS_MAX, PAYLOAD_STEPS_MAX, LimitExceeded, StepBudget
-from streamlog.schemas.schema import Comparison, Schema, SchemaType
+from streamlog.schemas.schema import CompatibilityCheckContext, Schema, SchemaType
 
 _WRAPPER_RECORD_NAME: Final = "__streamlog_payload"
 
@@ -39,12 +39,12 @@ class AvroSchema(Schema):
         self._schema_by_type_name: dict[str, AvroSchema] = {}
         """The schema that defines each named type, which is this one or a reference."""
         for name, other in references.items():
-            self._import_names(name, other)
+            self._import_referenced_type_names(name, other)
         known = {
             name: other._named_types[name]  # noqa: SLF001
             for name, other in self._schema_by_type_name.items()
         }
-        self._root, named = link_types(load_schema(text), known)
+        self._root, named = build_type_graph(load_schema(text), known)
         self._named_types: dict[str, AvroType] = {
             name: named[name] for name in named if name not in known
         }
@@ -57,7 +57,7 @@ class AvroSchema(Schema):
         }
         self._fastavro_schema = self._parse_with_fastavro()
 
-    def _import_names(self, reference: str, other: AvroSchema) -> None:
+    def _import_referenced_type_names(self, reference: str, other: AvroSchema) -> None:
         for name, definer in (
             other._schema_by_type_name | dict.fromkeys(other._named_types, other)
         ).items():
@@ -89,7 +89,7 @@ class AvroSchema(Schema):
     def _parse_with_fastavro(self) -> Any:
         # fastavro refuses invalid logical types, which the specification says to ignore.
         # It needs no defaults, because the converter fills them in.
-        source = json.loads(self.canonical, object_hook=_strip_logical_and_default)
+        source = json.loads(self.canonical, object_hook=_without_logical_type_and_default)
         # It also remembers the types of references only for a record, which adds no bytes.
         record = {
             "type": "record",
@@ -104,7 +104,11 @@ class AvroSchema(Schema):
     def decode(self, payload: bytes, *, native: bool = False) -> Any:
         if self._is_raw_bytes:
             logical = logical_type(self._root)
-            value = from_stored(self._root, logical, payload, native=native) if logical else payload
+            value = (
+                decode_logical_value(self._root, logical, payload, native=native)
+                if logical
+                else payload
+            )
             return value if native else to_json_scalar(value)
         return decode_avro(self._root, payload, native=native)
 
@@ -128,9 +132,11 @@ class AvroSchema(Schema):
     def _is_raw_bytes(self) -> bool:
         return self._root.kind == "bytes"
 
-    def problems_reading(self, writer: Self, comparison: Comparison) -> list[str]:
-        return AvroResolver(comparison).find_problems(self._root, writer._root, "The value")
+    def problems_reading(self, writer: Self, comparison: CompatibilityCheckContext) -> list[str]:
+        return AvroCompatibilityChecker(comparison).find_problems(
+            self._root, writer._root, "The value"
+        )
 
 
-def _strip_logical_and_default(source: dict[str, Any]) -> dict[str, Any]:
+def _without_logical_type_and_default(source: dict[str, Any]) -> dict[str, Any]:
     return {key: value for key, value in source.items() if key not in ("logicalType", "default")}

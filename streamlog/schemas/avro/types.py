@@ -82,12 +82,14 @@ class AvroField:
     properties: dict[str, Any]
 
 
-def link_types(source: Any, known: Mapping[str, AvroType]) -> tuple[AvroType, dict[str, AvroType]]:
+def build_type_graph(
+    source: Any, known: Mapping[str, AvroType]
+) -> tuple[AvroType, dict[str, AvroType]]:
     """Build the `AvroType` graph from a schema's JSON. Return its root, and all named types by name.
 
     `known` has the named types of the referenced schemas, which the result includes.
     """
-    linker = _Linker(dict(known))
+    linker = _TypeGraphBuilder(dict(known))
     try:
         return linker.link(source, "", "the top level"), linker.named_types
     except InvalidSchema as error:
@@ -115,14 +117,14 @@ def invalid_avro_error(where: str, problem: str) -> InvalidSchema:
 
 
 @dataclass(slots=True)
-class _Linker:
+class _TypeGraphBuilder:
     named_types: dict[str, AvroType]
 
     def link(self, source: Any, namespace: str, where: str) -> AvroType:
         if isinstance(source, str):
             return self._look_up_type(source, namespace, where)
         if isinstance(source, list):
-            return self._link_union(source, namespace, where)
+            return self._build_union(source, namespace, where)
         if not isinstance(source, dict):
             raise invalid_avro_error(
                 where, f"{short_repr(source)} is not a type. Use a name, an object or a list"
@@ -152,7 +154,7 @@ class _Linker:
             )
         return self.named_types[full_name]
 
-    def _link_union(self, source: list[Any], namespace: str, where: str) -> AvroType:
+    def _build_union(self, source: list[Any], namespace: str, where: str) -> AvroType:
         branches: dict[tuple[str, str], AvroType] = {}
         for item in source:
             branch = self.link(item, namespace, where)
@@ -194,7 +196,7 @@ class _Linker:
             for item in _required_attribute(source, "fields", list, where):
                 self._add_field(result, item, namespace, where)
         elif result.kind == "enum":
-            _add_symbols(result, source, where)
+            _add_enum_symbols(result, source, where)
         else:
             result.size = _required_attribute(source, "size", int, where)
             if isinstance(result.size, bool) or not 0 <= result.size < 2**31:
@@ -224,7 +226,7 @@ class _Linker:
         )
 
 
-def _add_symbols(enum: AvroType, source: dict[str, Any], where: str) -> None:
+def _add_enum_symbols(enum: AvroType, source: dict[str, Any], where: str) -> None:
     enum.symbols = tuple(
         _check_name(item, where) for item in _required_attribute(source, "symbols", list, where)
     )

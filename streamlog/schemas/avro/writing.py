@@ -14,7 +14,7 @@ from decimal import Decimal
 from typing import Any, Final
 from uuid import UUID
 
-from streamlog.schemas.avro.logical import logical_type, to_stored
+from streamlog.schemas.avro.logical import encode_logical_value, logical_type
 from streamlog.schemas.avro.types import AvroType
 from streamlog.schemas.errors import InvalidPayload, short_repr, shorten
 from streamlog.schemas.json_text import NON_FINITE_FLOAT_NAMES, from_base64
@@ -50,7 +50,7 @@ class AvroValueConverter:
         """
         self._budget = budget
         self._converts_defaults = defaults
-        self._native = native
+        self._takes_python_types = native
 
     def convert(self, node: AvroType, value: Any, depth: int = 0) -> Any:
         """Return fastavro's form of a value, or raise `InvalidPayload`."""
@@ -74,13 +74,13 @@ class AvroValueConverter:
         stored = value
         if node.properties and not self._converts_defaults and (logical := logical_type(node)):
             try:
-                stored = to_stored(node, logical, value)
+                stored = encode_logical_value(node, logical, value)
             except ValueError as error:
                 raise InvalidPayload(f"must be {error}, but it is {short_repr(value)}") from None
         try:
             return self._convert_scalar(node, stored)
         except (ValueError, OverflowError):
-            expected = _describe_expected(node, self._native)
+            expected = _describe_expected(node, self._takes_python_types)
             raise InvalidPayload(f"must be {expected}, but it is {short_repr(value)}") from None
 
     def _convert_child(self, step: str | int, node: AvroType, value: Any, depth: int) -> Any:
@@ -114,7 +114,11 @@ class AvroValueConverter:
         self._budget.spend(len(node.children) // 4)
         attempts = [(branch, value) for branch in node.children]
         if not self._converts_defaults:
-            attempts.sort(key=lambda attempt: _is_last_resort(attempt[0], value, self._native))
+            attempts.sort(
+                key=lambda attempt: _would_branch_alter_value(
+                    attempt[0], value, self._takes_python_types
+                )
+            )
             if isinstance(value, Mapping):
                 # A record with exactly these fields is a better match than one that has defaults.
                 attempts.sort(key=lambda each: not _has_exactly_these_fields(each[0], value))
@@ -151,7 +155,7 @@ class AvroValueConverter:
                 struct.pack("<f" if kind == "float" else "<d", float(value))
                 return float(value)
         elif kind in ("bytes", "fixed"):
-            if isinstance(value, str) and not self._native:
+            if isinstance(value, str) and not self._takes_python_types:
                 value = value.encode("latin-1") if self._converts_defaults else from_base64(value)
             if isinstance(value, bytes | bytearray) and (
                 kind == "bytes" or len(value) == node.size
@@ -167,7 +171,7 @@ def _has_exactly_these_fields(branch: AvroType, value: Mapping[Any, Any]) -> boo
     return branch.kind == "record" and branch.fields.keys() == value.keys()
 
 
-def _is_last_resort(branch: AvroType, value: Any, native: bool) -> bool:
+def _would_branch_alter_value(branch: AvroType, value: Any, native: bool) -> bool:
     """Return whether a union's branch should be tried last, because it would alter the value.
 
     For example, a float branch would round the number.

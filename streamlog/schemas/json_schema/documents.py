@@ -86,15 +86,15 @@ class Subschema:
 
     def absolute_uri(self, uri: str) -> str:
         if len(self.base_uri) + len(uri) > URI_CHARACTERS_MAX:
-            raise self.invalid_error(
+            raise self.invalid_schema_error(
                 f"a URI exceeds the limit of {URI_CHARACTERS_MAX:,} characters"
             )
         try:
             return urljoin(self.base_uri, uri)
         except ValueError:
-            raise self.invalid_error(f"{short_repr(uri)} is not a valid URI") from None
+            raise self.invalid_schema_error(f"{short_repr(uri)} is not a valid URI") from None
 
-    def invalid_error(self, problem: str, *steps: str | int) -> InvalidSchema:
+    def invalid_schema_error(self, problem: str, *steps: str | int) -> InvalidSchema:
         where = shorten("/".join((self.pointer, *map(str, steps))))
         return InvalidSchema(f"The JSON schema is invalid at {where}: {problem}.")
 
@@ -106,7 +106,7 @@ class Subschema:
         if isinstance(self.source, bool):
             return
         if not isinstance(self.source, dict):
-            raise self.invalid_error(
+            raise self.invalid_schema_error(
                 f"{short_repr(self.source)} is not a schema. Use an object or a boolean"
             )
         shallow = self.keywords()
@@ -123,7 +123,7 @@ class Subschema:
             problem = shorten(error.message)
             if "anyOf" in problem:
                 problem = f"{short_repr(error.instance)} is not allowed here"
-            raise self.invalid_error(problem, *error.instance_path) from None
+            raise self.invalid_schema_error(problem, *error.instance_path) from None
 
     def children(self) -> Iterator[Subschema]:
         if isinstance(self.source, dict):
@@ -184,7 +184,7 @@ class JsonSchemaDocument:
             advice = (
                 "Register that schema, and add a reference with this name. Nothing is downloaded"
             )
-            raise referrer.invalid_error(
+            raise referrer.invalid_schema_error(
                 f"the schema has no reference named {short_repr(name)}. {advice}"
             )
         fragment = unquote(fragment)
@@ -198,7 +198,7 @@ class JsonSchemaDocument:
         except InvalidSchema:
             raise
         except (LookupError, TypeError, ValueError):
-            raise referrer.invalid_error(
+            raise referrer.invalid_schema_error(
                 f"the target of {short_repr(reference)} does not exist"
             ) from None
         return target

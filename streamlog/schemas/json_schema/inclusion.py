@@ -27,10 +27,10 @@ from streamlog.schemas.json_schema.nodes import (
     VALUE_KINDS,
     JsonSchemaNode,
 )
-from streamlog.schemas.json_schema.validation import JsonValueValidator, kind_of
-from streamlog.schemas.json_schema.wording import FieldPath, IncompatibilityWording
+from streamlog.schemas.json_schema.validation import JsonValueValidator, json_type_of
+from streamlog.schemas.json_schema.wording import FieldPath, IncompatibilityMessages
 from streamlog.schemas.limits import PROBLEMS_MAX
-from streamlog.schemas.schema import Comparison
+from streamlog.schemas.schema import CompatibilityCheckContext
 
 WriterNodes = tuple[JsonSchemaNode, ...]
 """The schema nodes that every written value satisfies. An empty tuple allows any value."""
@@ -42,16 +42,16 @@ _ANY_NAME: Final = "*"
 _STEPS_PER_CASE: Final = 4
 
 
-class InclusionChecker:
+class JsonSchemaSubsetChecker:
     """Checks that a reader's JSON schema accepts every value that a writer's schema accepts."""
 
-    def __init__(self, comparison: Comparison) -> None:
+    def __init__(self, comparison: CompatibilityCheckContext) -> None:
         self._budget = comparison.budget
-        self._wording = IncompatibilityWording(comparison)
+        self._messages = IncompatibilityMessages(comparison)
         self._validator = JsonValueValidator(comparison.budget)
-        self._accepted_pairs: dict[tuple[JsonSchemaNode, WriterNodes], None] = {}
+        self._compatible_schema_pairs: dict[tuple[JsonSchemaNode, WriterNodes], None] = {}
         """The pairs that passed or are being compared, in order. This ends recursion."""
-        self._problems_by_pair: dict[tuple[JsonSchemaNode, WriterNodes], list[str]] = {}
+        self._problems_by_schema_pair: dict[tuple[JsonSchemaNode, WriterNodes], list[str]] = {}
         self._all_of_cache: dict[JsonSchemaNode, list[JsonSchemaNode]] = {}
         self._last_matching_alternative: dict[int, int] = {}
 
@@ -61,41 +61,45 @@ class InclusionChecker:
         """Return the reasons why the reader refuses some of the writer's values."""
         self._budget.spend(1 + len(writer), depth)
         pair = (reader, writer)
-        if reader is ACCEPT_ALL or pair in self._accepted_pairs:
+        if reader is ACCEPT_ALL or pair in self._compatible_schema_pairs:
             return []
-        if pair not in self._problems_by_pair:
-            assumed = len(self._accepted_pairs)
-            self._accepted_pairs[pair] = None
-            problems = _first_problems(self._check_all_cases(reader, writer, path, depth + 1))
+        if pair not in self._problems_by_schema_pair:
+            assumed = len(self._compatible_schema_pairs)
+            self._compatible_schema_pairs[pair] = None
+            problems = _first_problems(
+                self._check_each_branch_and_type(reader, writer, path, depth + 1)
+            )
             if not problems:
                 return []
             # The pairs that passed in the meantime may have relied on this one.
-            while len(self._accepted_pairs) > assumed:
-                self._accepted_pairs.popitem()
-            self._problems_by_pair[pair] = problems
-        return self._problems_by_pair[pair]
+            while len(self._compatible_schema_pairs) > assumed:
+                self._compatible_schema_pairs.popitem()
+            self._problems_by_schema_pair[pair] = problems
+        return self._problems_by_schema_pair[pair]
 
-    def _check_all_cases(
+    def _check_each_branch_and_type(
         self, reader: JsonSchemaNode, writer: WriterNodes, path: FieldPath, depth: int
     ) -> Iterator[str]:
-        for parts in self._expand_alternatives(writer):
+        for parts in self._expand_writer_branches(writer):
             kinds = ALL_KINDS.intersection(*(part.kinds for part in parts))
             listed = next((part.values for part in parts if part.values is not None), None)
             if listed is not None:
-                yield from self._check_listed_values(reader, parts, listed.values(), path, depth)
+                yield from self._check_enumerated_values(
+                    reader, parts, listed.values(), path, depth
+                )
                 continue
             hinted = frozenset[str]().union(*(part.implied_kinds for part in parts))
             if kinds == ALL_KINDS and hinted and hinted <= reader.kinds:
                 kinds = reader.kinds
             for kind in filter(kinds.__contains__, VALUE_KINDS):
                 if kind in _ALL_VALUES_BY_KIND:
-                    yield from self._check_listed_values(
+                    yield from self._check_enumerated_values(
                         reader, parts, _ALL_VALUES_BY_KIND[kind], path, depth
                     )
                 else:
-                    yield from self._check_case(reader, parts, kind, path, depth)
+                    yield from self._check_values_of_type(reader, parts, kind, path, depth)
 
-    def _expand_alternatives(self, writer: WriterNodes) -> Iterator[WriterNodes]:
+    def _expand_writer_branches(self, writer: WriterNodes) -> Iterator[WriterNodes]:
         """Yield each way to choose among the anyOf and oneOf branches of the writer's schema.
 
         Each result is a tuple of the subschemas that a value then satisfies all at once.
@@ -143,11 +147,11 @@ class InclusionChecker:
                 )
                 seen.update(children)
                 found += children
-                _exempt_evaluated(rest, other, is_inner=other is not node)
+                _exempt_from_unevaluated_rules(rest, other, is_inner=other is not node)
             self._all_of_cache[node] = [*node.all_of, rest]
         return self._all_of_cache[node]
 
-    def _check_listed_values(
+    def _check_enumerated_values(
         self,
         reader: JsonSchemaNode,
         writer: WriterNodes,
@@ -160,47 +164,47 @@ class InclusionChecker:
             if not accepts(reader, value, depth) and all(
                 accepts(part, value, depth) for part in writer
             ):
-                if kind_of(value) in reader.kinds:
-                    yield self._wording.describe_refused_value(path, short_repr(value))
+                if json_type_of(value) in reader.kinds:
+                    yield self._messages.describe_refused_value(path, short_repr(value))
                 else:
-                    yield self._wording.describe_refused_kind(path, kind_of(value))
+                    yield self._messages.describe_refused_type(path, json_type_of(value))
 
-    def _check_case(
+    def _check_values_of_type(
         self, reader: JsonSchemaNode, writer: WriterNodes, kind: str, path: FieldPath, depth: int
     ) -> list[str]:
         """Return why the reader's schema rejects values of one JSON type that the writer's allows."""
         self._budget.spend(_STEPS_PER_CASE + len(writer), depth)
         if kind not in reader.kinds:
-            return [self._wording.describe_refused_kind(path, kind)]
+            return [self._messages.describe_refused_type(path, kind)]
         if reader.values is not None:
             return [
-                self._wording.describe_stricter_rule(
+                self._messages.describe_stricter_rule(
                     path, f"enum {short_repr([*islice(reader.values.values(), 7)])}"
                 )
             ]
         problems = [
-            self._wording.describe_stricter_rule(path, rule)
-            for rule in keywords.rules_not_guaranteed(reader, writer, kind)
+            self._messages.describe_stricter_rule(path, rule)
+            for rule in keywords.stricter_reader_constraints(reader, writer, kind)
         ]
         if kind == "object":
             problems += _first_problems(self._check_properties(reader, writer, path, depth))
-            problems += _first_problems(self._check_object_rules(reader, writer, path, depth))
+            problems += _first_problems(self._check_object_constraints(reader, writer, path, depth))
         elif kind == "array":
             problems += _first_problems(self._check_array(reader, writer, path, depth))
         for child in self._effective_all_of(reader):
-            problems += self._check_case(child, writer, kind, path, depth + 1)
+            problems += self._check_values_of_type(child, writer, kind, path, depth + 1)
         for group in (reader.any_of, reader.one_of):
             if group:
-                problems += self._check_alternatives(group, writer, kind, path, depth + 1)
-        if reader.negated and not self._satisfies_not(reader.negated, writer, kind, depth):
-            problems.append(self._wording.describe_stricter_rule(path, "not"))
-        if reader.condition and not self._satisfies_condition(
+                problems += self._check_reader_branches(group, writer, kind, path, depth + 1)
+        if reader.negated and not self._satisfies_not_keyword(reader.negated, writer, kind, depth):
+            problems.append(self._messages.describe_stricter_rule(path, "not"))
+        if reader.condition and not self._satisfies_if_then_else(
             reader.condition, writer, kind, depth
         ):
-            problems.append(self._wording.describe_stricter_rule(path, "if"))
+            problems.append(self._messages.describe_stricter_rule(path, "if"))
         return problems[:PROBLEMS_MAX]
 
-    def _check_alternatives(
+    def _check_reader_branches(
         self,
         group: list[JsonSchemaNode],
         writer: WriterNodes,
@@ -219,12 +223,12 @@ class InclusionChecker:
             node = group[position % len(group)]
             self._budget.spend(1)
             if kind in node.kinds:
-                failures.append(self._check_case(node, writer, kind, path, depth))
+                failures.append(self._check_values_of_type(node, writer, kind, path, depth))
                 if not failures[-1]:
                     self._last_matching_alternative[id(group)] = position
                     return []
         return min(failures, key=len, default=None) or [
-            self._wording.describe_refused_kind(path, kind)
+            self._messages.describe_refused_type(path, kind)
         ]
 
     def _accepts_all_values_of(
@@ -232,7 +236,7 @@ class InclusionChecker:
     ) -> bool:
         return not self.find_problems(reader, (writer,), (), depth + 1)
 
-    def _satisfies_not(
+    def _satisfies_not_keyword(
         self, negated: JsonSchemaNode, writer: WriterNodes, kind: str, depth: int
     ) -> bool:
         return kind not in negated.kinds or any(
@@ -240,7 +244,7 @@ class InclusionChecker:
             for part in writer
         )
 
-    def _satisfies_condition(
+    def _satisfies_if_then_else(
         self,
         condition: tuple[JsonSchemaNode, JsonSchemaNode, JsonSchemaNode],
         writer: WriterNodes,
@@ -259,7 +263,9 @@ class InclusionChecker:
                     for pair in zip(branches, given, strict=True)
                 ):
                     return True
-        return not any(self._check_case(branch, writer, kind, (), depth + 1) for branch in branches)
+        return not any(
+            self._check_values_of_type(branch, writer, kind, (), depth + 1) for branch in branches
+        )
 
     def _check_properties(
         self, reader: JsonSchemaNode, writer: WriterNodes, path: FieldPath, depth: int
@@ -305,24 +311,24 @@ class InclusionChecker:
         """
         problems = self.find_problems(reader, writer, path, depth)
         if problems and reader is REJECT_ALL:
-            return [self._wording.describe_closed_model(path)]
+            return [self._messages.describe_closed_content_model(path)]
         if (
             problems
             and isinstance(path[-1], str)
             and path[-1] != _ANY_NAME
             and set(writer) <= {ACCEPT_ALL}
         ):
-            return [self._wording.describe_open_model(path)]
+            return [self._messages.describe_open_content_model(path)]
         return problems
 
-    def _check_object_rules(
+    def _check_object_constraints(
         self, reader: JsonSchemaNode, writer: WriterNodes, path: FieldPath, depth: int
     ) -> Iterator[str]:
         self._budget.spend(sum(len(node.required) for node in (reader, *writer)) // 4)
         present = {name for part in writer for name in part.required}
         for name in reader.required:
             if name not in present and not reader.properties.get(name, ACCEPT_ALL).has_default:
-                yield self._wording.describe_newly_required((*path, name))
+                yield self._messages.describe_newly_required((*path, name))
         for name in reader.dependent_required | reader.dependent_schemas:
             if any(REJECT_ALL in self._schemas_for_property(part, name) for part in writer):
                 continue
@@ -336,7 +342,7 @@ class InclusionChecker:
             if set(needed).difference(given, [name]) - present or self.find_problems(
                 schema, (_NODE_OF_KIND["object"], *schemas), path, depth
             ):
-                yield self._wording.describe_stricter_rule(
+                yield self._messages.describe_stricter_rule(
                     path, f"the dependencies of '{shorten(name)}'"
                 )
         names = (
@@ -344,7 +350,7 @@ class InclusionChecker:
             *(part.property_names for part in writer if part.property_names),
         )
         if reader.property_names and self.find_problems(reader.property_names, names, path, depth):
-            yield self._wording.describe_stricter_rule(path, "propertyNames")
+            yield self._messages.describe_stricter_rule(path, "propertyNames")
 
     def _check_array(
         self, reader: JsonSchemaNode, writer: WriterNodes, path: FieldPath, depth: int
@@ -361,7 +367,7 @@ class InclusionChecker:
             for child in _schemas_for_index(reader, index):
                 yield from self._check_property_or_item(child, written, (*path, step), depth)
         if reader.contains and not self._satisfies_contains(reader, reader.contains, writer, depth):
-            yield self._wording.describe_stricter_rule(path, "contains")
+            yield self._messages.describe_stricter_rule(path, "contains")
 
     def _satisfies_contains(
         self, reader: JsonSchemaNode, wanted: JsonSchemaNode, writer: WriterNodes, depth: int
@@ -382,7 +388,9 @@ class InclusionChecker:
         return has_enough and has_few_enough
 
 
-def _exempt_evaluated(rest: JsonSchemaNode, other: JsonSchemaNode, *, is_inner: bool) -> None:
+def _exempt_from_unevaluated_rules(
+    rest: JsonSchemaNode, other: JsonSchemaNode, *, is_inner: bool
+) -> None:
     """Exempt the properties and items that the subschema `other` covers from `unevaluated…` rules.
 
     `rest` is the node that stands for those rules, and is changed in place.

@@ -12,7 +12,7 @@ from streamlog.schemas.json_schema.nodes import SIZE_KEYWORDS, JsonSchemaNode
 from streamlog.schemas.json_schema.validation import is_multiple
 
 
-def rules_not_guaranteed(
+def stricter_reader_constraints(
     reader: JsonSchemaNode, writer: tuple[JsonSchemaNode, ...], kind: str
 ) -> Iterator[str]:
     """Yield the reader's constraints, such as "maximum 5", that the writer's schema does not imply.
@@ -22,11 +22,11 @@ def rules_not_guaranteed(
     if kind in SIZE_KEYWORDS:
         lower, upper = SIZE_KEYWORDS[kind]
         if reader.bounds.get(lower):
-            yield from _bounds_not_guaranteed(reader, writer, lower, 1)
-        yield from _bounds_not_guaranteed(reader, writer, upper, -1)
+            yield from _stricter_reader_bounds(reader, writer, lower, 1)
+        yield from _stricter_reader_bounds(reader, writer, upper, -1)
     if kind in ("integer", "number"):
-        yield from _bounds_not_guaranteed(reader, writer, "minimum", 1, "exclusiveMinimum")
-        yield from _bounds_not_guaranteed(reader, writer, "maximum", -1, "exclusiveMaximum")
+        yield from _stricter_reader_bounds(reader, writer, "minimum", 1, "exclusiveMinimum")
+        yield from _stricter_reader_bounds(reader, writer, "maximum", -1, "exclusiveMaximum")
         divisors = [part.multiple_of for part in writer if part.multiple_of]
         divisors += [1] * (kind == "integer")
         if reader.multiple_of and not any(is_multiple(d, reader.multiple_of) for d in divisors):
@@ -38,7 +38,7 @@ def rules_not_guaranteed(
         yield "uniqueItems"
 
 
-def _bounds_not_guaranteed(
+def _stricter_reader_bounds(
     reader: JsonSchemaNode,
     writer: tuple[JsonSchemaNode, ...],
     inclusive: str,

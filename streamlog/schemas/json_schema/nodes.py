@@ -46,7 +46,7 @@ class JsonSchemaNode:
     implied_kinds: frozenset[str] = frozenset()
     """The kinds of value that the node's keywords apply to, which may be all that its author meant."""
     values: dict[str, Any] | None = None
-    """The values of `enum` and `const`, by their `value_key`."""
+    """The values of `enum` and `const`, by their `json_equality_key`."""
     has_default: bool = False
     bounds: dict[str, int | float] = field(default_factory=dict)
     """The limits of numbers and sizes, by their keywords in the latest draft."""
@@ -90,22 +90,22 @@ ACCEPT_ALL: Final = JsonSchemaNode()
 REJECT_ALL: Final = JsonSchemaNode(kinds=frozenset())
 
 
-def value_key(value: Any) -> str:
+def json_equality_key(value: Any) -> str:
     """Return a text that is the same for values that JSON Schema treats as equal, like 1 and 1.0."""
     if isinstance(value, dict):
-        members = (f"{json.dumps(name)}:{value_key(value[name])}" for name in sorted(value))
+        members = (f"{json.dumps(name)}:{json_equality_key(value[name])}" for name in sorted(value))
         return f"{{{','.join(members)}}}"
     if isinstance(value, list):
-        return f"[{','.join(map(value_key, value))}]"
+        return f"[{','.join(map(json_equality_key, value))}]"
     return repr(int(value) if isinstance(value, float) and value.is_integer() else value)
 
 
-def link_document(document: JsonSchemaDocument) -> tuple[JsonSchemaNode, int]:
+def compile_schema_graph(document: JsonSchemaDocument) -> tuple[JsonSchemaNode, int]:
     """Compile a JSON schema document into a graph of nodes, with all `$ref`s resolved.
 
     Return the root node, and the number of budget steps that one pass over all its keywords costs.
     """
-    linker = _Linker()
+    linker = _SchemaGraphBuilder()
     try:
         root = linker.node_for(document.root)
         while linker.unfilled_nodes:
@@ -113,13 +113,13 @@ def link_document(document: JsonSchemaDocument) -> tuple[JsonSchemaNode, int]:
     except LimitExceeded as error:
         raise InvalidSchema(f"Linking the schema {error}. Simplify its patterns.") from None
     linker.refuse_cycles()
-    return root, linker.step_count
+    return root, linker.steps_per_validation_pass
 
 
-class _Linker:
+class _SchemaGraphBuilder:
     def __init__(self) -> None:
         self.unfilled_nodes: list[tuple[JsonSchemaNode, Subschema]] = []
-        self.step_count = 0
+        self.steps_per_validation_pass = 0
         self._nodes: dict[int, JsonSchemaNode] = {}
         """The node of each JSON object, by the object's identity."""
         self._subschema_by_node: dict[JsonSchemaNode, Subschema] = {}
@@ -150,7 +150,7 @@ class _Linker:
                 break
             subschema = self._reference_target(subschema)
         self._nodes.update(dict.fromkeys(aliases, node))
-        self.step_count += 1
+        self.steps_per_validation_pass += 1
         return node
 
     def _existing_node(self, subschema: Subschema) -> JsonSchemaNode | None:
@@ -160,7 +160,7 @@ class _Linker:
 
     def _reference_target(self, subschema: Subschema) -> Subschema:
         if not isinstance(reference := subschema.source["$ref"], str):
-            raise subschema.invalid_error("'$ref' must be a string")
+            raise subschema.invalid_schema_error("'$ref' must be a string")
         return subschema.document.resolve_reference(subschema, reference)
 
     def fill_node(self, node: JsonSchemaNode, subschema: Subschema) -> None:
@@ -172,35 +172,37 @@ class _Linker:
                 return
         for name in ("$dynamicRef", "$recursiveRef"):
             if name in keywords:
-                raise subschema.invalid_error(f"{name} is not supported. Use $ref")
+                raise subschema.invalid_schema_error(f"{name} is not supported. Use $ref")
         _fill_simple_keywords(node, keywords)
         if "pattern" in keywords:
             node.pattern = self._compile_pattern(keywords["pattern"], subschema)
-        self._fill_array(node, subschema, keywords)
-        self._fill_object(node, subschema, keywords)
-        node.all_of += self._link_list(subschema, keywords, "allOf")
-        node.any_of = self._link_list(subschema, keywords, "anyOf")
-        node.one_of = self._link_list(subschema, keywords, "oneOf")
-        node.negated = self._link_optional(subschema, keywords, "not")
+        self._fill_array_keywords(node, subschema, keywords)
+        self._fill_object_keywords(node, subschema, keywords)
+        node.all_of += self._nodes_for_list_keyword(subschema, keywords, "allOf")
+        node.any_of = self._nodes_for_list_keyword(subschema, keywords, "anyOf")
+        node.one_of = self._nodes_for_list_keyword(subschema, keywords, "oneOf")
+        node.negated = self._node_for_optional_keyword(subschema, keywords, "not")
         if "if" in keywords:
             test, then, otherwise = (
-                self._link_optional(subschema, keywords, key) or ACCEPT_ALL
+                self._node_for_optional_keyword(subschema, keywords, key) or ACCEPT_ALL
                 for key in ("if", "then", "else")
             )
             node.condition = (test, then, otherwise)
 
-    def _fill_array(
+    def _fill_array_keywords(
         self, node: JsonSchemaNode, subschema: Subschema, keywords: dict[str, Any]
     ) -> None:
         is_tuple = isinstance(keywords.get("items"), list)
         prefix, others = ("items", "additionalItems") if is_tuple else ("prefixItems", "items")
-        node.prefix_items = self._link_list(subschema, keywords, prefix)
-        node.other_items = self._link_optional(subschema, keywords, others)
-        node.unevaluated_items = self._link_optional(subschema, keywords, "unevaluatedItems")
-        node.contains = self._link_optional(subschema, keywords, "contains")
+        node.prefix_items = self._nodes_for_list_keyword(subschema, keywords, prefix)
+        node.other_items = self._node_for_optional_keyword(subschema, keywords, others)
+        node.unevaluated_items = self._node_for_optional_keyword(
+            subschema, keywords, "unevaluatedItems"
+        )
+        node.contains = self._node_for_optional_keyword(subschema, keywords, "contains")
         node.contains_evaluates = subschema.document.draft >= 2020
 
-    def _fill_object(
+    def _fill_object_keywords(
         self, node: JsonSchemaNode, subschema: Subschema, keywords: dict[str, Any]
     ) -> None:
         for name in keywords.get("properties", ()):
@@ -208,25 +210,27 @@ class _Linker:
         for source in keywords.get("patternProperties", ()):
             child = self.node_for(subschema.child("patternProperties", source))
             node.pattern_properties[self._compile_pattern(source, subschema)] = child
-        node.other_properties = self._link_optional(subschema, keywords, "additionalProperties")
-        node.unevaluated_properties = self._link_optional(
+        node.other_properties = self._node_for_optional_keyword(
+            subschema, keywords, "additionalProperties"
+        )
+        node.unevaluated_properties = self._node_for_optional_keyword(
             subschema, keywords, "unevaluatedProperties"
         )
-        node.property_names = self._link_optional(subschema, keywords, "propertyNames")
+        node.property_names = self._node_for_optional_keyword(subschema, keywords, "propertyNames")
         for keyword in ("dependencies", "dependentRequired", "dependentSchemas"):
             for name, dependency in keywords.get(keyword, {}).items():
                 if isinstance(dependency, list):
                     node.dependent_required.setdefault(name, []).extend(dependency)
                 else:
                     node.dependent_schemas[name] = self.node_for(subschema.child(keyword, name))
-        self.step_count += len(node.required) + len(node.dependent_required)
+        self.steps_per_validation_pass += len(node.required) + len(node.dependent_required)
 
-    def _link_optional(
+    def _node_for_optional_keyword(
         self, subschema: Subschema, keywords: dict[str, Any], key: str
     ) -> JsonSchemaNode | None:
         return self.node_for(subschema.child(key)) if key in keywords else None
 
-    def _link_list(
+    def _nodes_for_list_keyword(
         self, subschema: Subschema, keywords: dict[str, Any], key: str
     ) -> list[JsonSchemaNode]:
         return [
@@ -237,7 +241,7 @@ class _Linker:
     def _compile_pattern(self, source: str, subschema: Subschema) -> Re2Pattern:
         if source not in self._patterns:
             if sum(pattern.expression_count for pattern in self._patterns.values()) >= PATTERNS_MAX:
-                raise subschema.invalid_error(
+                raise subschema.invalid_schema_error(
                     f"there are more than the limit of {PATTERNS_MAX} patterns"
                 )
             try:
@@ -245,9 +249,9 @@ class _Linker:
             except ValueError as error:
                 advice = "Use a simpler pattern, without backreferences or lookaround"
                 problem = f"the pattern {short_repr(source)} is not supported ({error}). {advice}"
-                raise subschema.invalid_error(problem) from None
+                raise subschema.invalid_schema_error(problem) from None
             self._budget.spend(self._patterns[source].instruction_count)
-        self.step_count += 1 + self._patterns[source].instruction_count // 16
+        self.steps_per_validation_pass += 1 + self._patterns[source].instruction_count // 16
         return self._patterns[source]
 
     def refuse_cycles(self) -> None:
@@ -266,7 +270,7 @@ class _Linker:
 
 
 def _cycle_error(subschema: Subschema) -> InvalidSchema:
-    return subschema.invalid_error(
+    return subschema.invalid_schema_error(
         "its references form a cycle. A schema may refer to itself only for a property or an item"
     )
 
@@ -279,9 +283,9 @@ def _fill_simple_keywords(node: JsonSchemaNode, keywords: dict[str, Any]) -> Non
         kind for kind in VALUE_KINDS if keywords.keys() & _KEYWORDS_BY_KIND.get(kind, ())
     )
     if "enum" in keywords:
-        node.values = {value_key(value): value for value in keywords["enum"]}
+        node.values = {json_equality_key(value): value for value in keywords["enum"]}
     if "const" in keywords:
-        key = value_key(keywords["const"])
+        key = json_equality_key(keywords["const"])
         node.values = {key: keywords["const"]} if node.values is None or key in node.values else {}
     sizes = (name for pair in SIZE_KEYWORDS.values() for name in pair)
     for name in (*sizes, "minimum", "maximum", "minContains", "maxContains"):

@@ -42,14 +42,22 @@ class Re2Pattern:
         parts = _split_lookaheads(_tokenize(source))
         if len(parts) - 1 > LOOKAHEADS_MAX:
             raise ValueError(f"it has more than the limit of {LOOKAHEADS_MAX} lookaheads")
-        self._parts = [(_compile_re2(text), wanted) for text, wanted in parts]
+        self._compiled_expressions = [(_compile_re2(text), wanted) for text, wanted in parts]
         self.expression_count = len(parts)
-        self.instruction_count = sum(int(part.programsize) for part, _ in self._parts)
+        self.instruction_count = sum(
+            int(part.programsize) for part, _ in self._compiled_expressions
+        )
 
     def matches(self, text: str, budget: StepBudget) -> bool:
         encoded = text.encode(errors="surrogatepass")
-        budget.spend(2 * len(self._parts) + self.instruction_count * len(encoded) // _WORK_PER_STEP)
-        return all((part.search(encoded) is not None) == wanted for part, wanted in self._parts)
+        budget.spend(
+            2 * len(self._compiled_expressions)
+            + self.instruction_count * len(encoded) // _WORK_PER_STEP
+        )
+        return all(
+            (part.search(encoded) is not None) == wanted
+            for part, wanted in self._compiled_expressions
+        )
 
 
 def _tokenize(source: str) -> list[str]:

@@ -8,8 +8,8 @@ from typing import Any, Final, Self
 
 from streamlog.schemas.errors import InvalidPayload, shorten
 from streamlog.schemas.json_schema.documents import JsonSchemaDocument
-from streamlog.schemas.json_schema.inclusion import InclusionChecker
-from streamlog.schemas.json_schema.nodes import link_document
+from streamlog.schemas.json_schema.inclusion import JsonSchemaSubsetChecker
+from streamlog.schemas.json_schema.nodes import compile_schema_graph
 from streamlog.schemas.json_schema.validation import JsonValueValidator
 from streamlog.schemas.json_text import (
     InvalidJson,
@@ -19,7 +19,7 @@ from streamlog.schemas.json_text import (
     loads,
 )
 from streamlog.schemas.limits import LimitExceeded, payload_budget
-from streamlog.schemas.schema import Comparison, Schema, SchemaType
+from streamlog.schemas.schema import CompatibilityCheckContext, Schema, SchemaType
 
 _STEPS_PER_SUBSCHEMA: Final = 8
 
@@ -34,7 +34,7 @@ class JsonSchema(Schema):
         source = load_schema(text)
         documents = {name: other.document for name, other in references.items()}
         self.document: JsonSchemaDocument = JsonSchemaDocument(source, documents)
-        self._root, self._steps_per_pass = link_document(self.document)
+        self._root, self._steps_per_validation_pass = compile_schema_graph(self.document)
         self.canonical = dumps(source)
         self.normalized = dumps(source, sort_keys=True)
 
@@ -42,7 +42,9 @@ class JsonSchema(Schema):
         try:
             value = loads(payload.decode())
             # Even a short payload may have to be tried against each of many alternatives.
-            budget = payload_budget(len(payload), extra=_STEPS_PER_SUBSCHEMA * self._steps_per_pass)
+            budget = payload_budget(
+                len(payload), extra=_STEPS_PER_SUBSCHEMA * self._steps_per_validation_pass
+            )
             JsonValueValidator(budget).check(self._root, value)
         except UnicodeDecodeError:
             raise InvalidPayload("is not valid UTF-8") from None
@@ -64,5 +66,5 @@ class JsonSchema(Schema):
         self.validate(payload)
         return payload
 
-    def problems_reading(self, writer: Self, comparison: Comparison) -> list[str]:
-        return InclusionChecker(comparison).find_problems(self._root, (writer._root,))
+    def problems_reading(self, writer: Self, comparison: CompatibilityCheckContext) -> list[str]:
+        return JsonSchemaSubsetChecker(comparison).find_problems(self._root, (writer._root,))

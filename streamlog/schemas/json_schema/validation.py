@@ -12,7 +12,7 @@ from streamlog.schemas.json_schema.nodes import (
     SIZE_KEYWORDS,
     VALUE_KINDS,
     JsonSchemaNode,
-    value_key,
+    json_equality_key,
 )
 from streamlog.schemas.limits import StepBudget
 
@@ -39,7 +39,7 @@ EvaluatedMembers = set[str | int]
 """The properties or items of a value that some keyword has looked at."""
 
 
-def kind_of(value: Any) -> str:
+def json_type_of(value: Any) -> str:
     """Return the JSON Schema type of a parsed value, such as "object". 1.0 counts as "integer"."""
     return "integer" if type(value) is float and value.is_integer() else _KIND_OF_TYPE[type(value)]
 
@@ -56,12 +56,12 @@ class JsonValueValidator:
         self._budget = budget
 
     def accepts(self, node: JsonSchemaNode, value: Any, depth: int) -> bool:
-        return not isinstance(self._try_check(node, value, depth), InvalidPayload)
+        return not isinstance(self._check_or_return_error(node, value, depth), InvalidPayload)
 
     def check(self, node: JsonSchemaNode, value: Any, depth: int = 0) -> EvaluatedMembers:
         """Raise `InvalidPayload` unless the value is valid."""
         self._budget.spend(1, depth)
-        kind = kind_of(value)
+        kind = json_type_of(value)
         if kind not in node.kinds:
             if not node.kinds:
                 raise InvalidPayload("is not allowed by the schema")
@@ -72,7 +72,7 @@ class JsonValueValidator:
             raise InvalidPayload(
                 f"must have the type {types}, but it is {_describe_briefly(value)}"
             )
-        if node.values is not None and self._budgeted_value_key(value) not in node.values:
+        if node.values is not None and self._equality_key_within_budget(value) not in node.values:
             allowed = ", ".join(map(_describe_briefly, islice(node.values.values(), 5)))
             more = ", …" * (len(node.values) > 5)
             raise InvalidPayload(
@@ -102,7 +102,7 @@ class JsonValueValidator:
             )
         return evaluated
 
-    def _try_check(
+    def _check_or_return_error(
         self, node: JsonSchemaNode, value: Any, depth: int
     ) -> EvaluatedMembers | InvalidPayload:
         try:
@@ -126,8 +126,8 @@ class JsonValueValidator:
                 self._check_child(node, value, step, depth)
                 evaluated.add(step)
 
-    def _budgeted_value_key(self, value: Any) -> str:
-        key = value_key(value)
+    def _equality_key_within_budget(self, value: Any) -> str:
+        key = json_equality_key(value)
         self._budget.spend(1 + len(key) // (64 if isinstance(value, str) else 4))
         return key
 
@@ -166,9 +166,9 @@ class JsonValueValidator:
             evaluated.add(index)
         if node.other_items:
             self._check_unevaluated(node.other_items, value, range(len(value)), evaluated, depth)
-        if node.unique_items and len({self._budgeted_value_key(item) for item in value}) < len(
-            value
-        ):
+        if node.unique_items and len(
+            {self._equality_key_within_budget(item) for item in value}
+        ) < len(value):
             raise InvalidPayload("must not have the same item twice")
         if node.contains:
             found = [n for n, item in enumerate(value) if self.accepts(node.contains, item, depth)]
@@ -186,10 +186,10 @@ class JsonValueValidator:
         for child in node.all_of:
             evaluated |= self.check(child, value, depth)
         for keyword, children in (("anyOf", node.any_of), ("oneOf", node.one_of)):
-            results = [self._try_check(child, value, depth) for child in children]
+            results = [self._check_or_return_error(child, value, depth) for child in children]
             matches = [result for result in results if isinstance(result, set)]
             if children and not matches:
-                raise _most_helpful_error(keyword, children, results, kind_of(value))
+                raise _most_helpful_error(keyword, children, results, json_type_of(value))
             if keyword == "oneOf" and len(matches) > 1:
                 raise InvalidPayload("matches more than one of the schemas in 'oneOf'")
             evaluated.update(*matches)
@@ -197,7 +197,7 @@ class JsonValueValidator:
             raise InvalidPayload("must not match the schema in 'not'")
         if node.condition:
             test, then, otherwise = node.condition
-            result = self._try_check(test, value, depth)
+            result = self._check_or_return_error(test, value, depth)
             if isinstance(result, set):
                 evaluated |= result | self.check(then, value, depth)
             else:
@@ -240,4 +240,4 @@ def _describe_briefly(value: Any) -> str:
 
     It must be cheap, because many branches of an anyOf may fail on the same value.
     """
-    return f"an {kind_of(value)}" if isinstance(value, list | dict) else short_repr(value)
+    return f"an {json_type_of(value)}" if isinstance(value, list | dict) else short_repr(value)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from streamlog.schemas.errors import format_field_path
-from streamlog.schemas.schema import Comparison
+from streamlog.schemas.schema import CompatibilityCheckContext
 
 FieldPath = tuple[str | int, ...]
 _PHRASE_BY_KIND: Final = {
@@ -19,23 +19,23 @@ _PHRASE_BY_KIND: Final = {
 }
 
 
-class IncompatibilityWording:
+class IncompatibilityMessages:
     """Writes the messages that explain why two JSON schemas are not backward or forward compatible."""
 
-    def __init__(self, comparison: Comparison) -> None:
-        self._backward = comparison.is_backward
+    def __init__(self, comparison: CompatibilityCheckContext) -> None:
+        self._is_backward_check = comparison.is_backward
         names = ("the new schema", comparison.earlier_name)
         self._reader_name, self._writer_name = names if comparison.is_backward else reversed(names)
 
-    def describe_refused_kind(self, path: FieldPath, kind: str) -> str:
+    def describe_refused_type(self, path: FieldPath, kind: str) -> str:
         return self.describe_refused_value(path, _PHRASE_BY_KIND[kind])
 
     def describe_refused_value(self, path: FieldPath, value: str) -> str:
-        advice = "Keep allowing that." if self._backward else "Keep refusing that."
+        advice = "Keep allowing that." if self._is_backward_check else "Keep refusing that."
         return f"{_field_phrase(path)} may be {value} in {self._writer_name}, but not in {self._reader_name}. {advice}"
 
     def describe_stricter_rule(self, path: FieldPath, keyword: str) -> str:
-        advice = "Remove or loosen it." if self._backward else "Keep that rule."
+        advice = "Remove or loosen it." if self._is_backward_check else "Keep that rule."
         problem = (
             f"has a rule in {self._reader_name} that {self._writer_name} does not ensure: {keyword}"
         )
@@ -43,19 +43,25 @@ class IncompatibilityWording:
 
     def describe_newly_required(self, path: FieldPath) -> str:
         advice = (
-            "Make it optional, or give it a default." if self._backward else "Keep requiring it."
+            "Make it optional, or give it a default."
+            if self._is_backward_check
+            else "Keep requiring it."
         )
         return f"{_field_phrase(path)} is required in {self._reader_name}, but not in {self._writer_name}. {advice}"
 
-    def describe_closed_model(self, path: FieldPath) -> str:
-        advice = "Keep allowing it." if self._backward else "Leave it out, or use a BACKWARD level."
+    def describe_closed_content_model(self, path: FieldPath) -> str:
+        advice = (
+            "Keep allowing it."
+            if self._is_backward_check
+            else "Leave it out, or use a BACKWARD level."
+        )
         problem = f"is allowed in {self._writer_name}, but the content model of {self._reader_name} is closed"
         return f"{_field_phrase(path)} {problem} to it. {advice}"
 
-    def describe_open_model(self, path: FieldPath) -> str:
+    def describe_open_content_model(self, path: FieldPath) -> str:
         advice = "Use a FORWARD level, or start a subject that sets additionalProperties to false."
         problem = f"is declared only in {self._reader_name}, and the open content model of {self._writer_name}"
-        return f"{_field_phrase(path)} {problem} allows any value for it. {advice if self._backward else 'Keep it.'}"
+        return f"{_field_phrase(path)} {problem} allows any value for it. {advice if self._is_backward_check else 'Keep it.'}"
 
 
 def _field_phrase(path: FieldPath) -> str:

@@ -21,7 +21,7 @@ from streamlog.schemas.protobuf.fields import (
     is_repeated,
     is_required,
 )
-from streamlog.schemas.schema import Comparison
+from streamlog.schemas.schema import CompatibilityCheckContext
 
 _INTERCHANGEABLE_TYPES: Final = (
     ("int32", "int64", "uint32", "uint64", "bool", "enum"),
@@ -35,7 +35,7 @@ _NEW_NUMBER_ADVICE: Final = "Keep the field as it was, and add a field with a ne
 _STEPS_PER_FIELD: Final = 2
 
 
-def find_problems(reader: Any, writer: Any, comparison: Comparison) -> list[str]:
+def find_problems(reader: Any, writer: Any, comparison: CompatibilityCheckContext) -> list[str]:
     """Return the reasons why one file descriptor cannot read the data of another."""
     if reader.package != writer.package:
         old, new = comparison.old_and_new(reader.package, writer.package)
@@ -45,23 +45,23 @@ def find_problems(reader: Any, writer: Any, comparison: Comparison) -> list[str]
 
 
 class _EvolutionChecker:
-    def __init__(self, comparison: Comparison) -> None:
+    def __init__(self, comparison: CompatibilityCheckContext) -> None:
         self._comparison = comparison
-        self._earlier_name = comparison.earlier_name
-        self._pending_pairs: deque[tuple[Any, Any]] = deque()
-        self._seen_pairs: set[tuple[str, str]] = set()
+        self._earlier_version_name = comparison.earlier_name
+        self._message_pairs_to_compare: deque[tuple[Any, Any]] = deque()
+        self._seen_message_pairs: set[tuple[str, str]] = set()
 
     def compare_files(self, reader: Any, writer: Any) -> Iterator[str]:
         yield from self._compare_declared_messages(
             reader.message_types_by_name, writer.message_types_by_name
         )
-        while self._pending_pairs:
-            yield from self._compare_messages(*self._pending_pairs.popleft())
+        while self._message_pairs_to_compare:
+            yield from self._compare_messages(*self._message_pairs_to_compare.popleft())
 
-    def _compare_later(self, reader: Any, writer: Any) -> None:
-        if (reader.full_name, writer.full_name) not in self._seen_pairs:
-            self._seen_pairs.add((reader.full_name, writer.full_name))
-            self._pending_pairs.append((reader, writer))
+    def _queue_message_comparison(self, reader: Any, writer: Any) -> None:
+        if (reader.full_name, writer.full_name) not in self._seen_message_pairs:
+            self._seen_message_pairs.add((reader.full_name, writer.full_name))
+            self._message_pairs_to_compare.append((reader, writer))
 
     def _compare_declared_messages(self, readers: Any, writers: Any) -> Iterator[str]:
         self._comparison.budget.spend(len(writers))
@@ -70,12 +70,12 @@ class _EvolutionChecker:
             if is_map_entry(writer):
                 continue
             if name in readers:
-                self._compare_later(readers[name], writer)
+                self._queue_message_comparison(readers[name], writer)
             elif self._comparison.is_backward:
-                yield f"{subject} of {self._earlier_name} was removed. Keep it, because data may use it."
+                yield f"{subject} of {self._earlier_version_name} was removed. Keep it, because data may use it."
             else:
                 yield (
-                    f"{subject} is not in {self._earlier_name}, which cannot read it. "
+                    f"{subject} is not in {self._earlier_version_name}, which cannot read it. "
                     "Declare it in a referenced schema, or use a BACKWARD compatibility level."
                 )
 
@@ -104,40 +104,42 @@ class _EvolutionChecker:
 
     def _compare_fields(self, reader: Any, writer: Any) -> Iterator[str]:
         old, new = self._comparison.old_and_new(reader, writer)
-        is_number = _type_family(reader) not in ("string", "message", "group")
+        is_number = _compatible_type_family(reader) not in ("string", "message", "group")
         if not self._types_match(reader, writer) or (
             is_number and is_repeated(reader) != is_repeated(writer)
         ):
-            change = f"has the type {_format_type(old)} in {self._earlier_name}, but now {_format_type(new)}"
+            change = f"has the type {_format_type(old)} in {self._earlier_version_name}, but now {_format_type(new)}"
             yield f"{_field_phrase(new)} {change}. {_NEW_NUMBER_ADVICE}"
         elif is_required(reader) and not is_required(writer):
-            where = "the new schema" if self._comparison.is_backward else self._earlier_name
+            where = "the new schema" if self._comparison.is_backward else self._earlier_version_name
             yield f"{_field_phrase(new)} is required only in {where}. {_NEW_NUMBER_ADVICE}"
 
     def _types_match(self, reader: Any, writer: Any) -> bool:
-        if _type_family(reader) != _type_family(writer) or is_map(reader) != is_map(writer):
+        if _compatible_type_family(reader) != _compatible_type_family(writer) or is_map(
+            reader
+        ) != is_map(writer):
             return False
         if is_map(reader):
             pairs = zip(reader.message_type.fields, writer.message_type.fields, strict=True)
             return all(self._types_match(*pair) for pair in pairs)
         if reader.message_type is None:
             return True
-        if _local_name(reader.message_type) != _local_name(writer.message_type):
+        if _name_without_package(reader.message_type) != _name_without_package(writer.message_type):
             return False
-        self._compare_later(reader.message_type, writer.message_type)
+        self._queue_message_comparison(reader.message_type, writer.message_type)
         return True
 
     def _describe_required_field(self, field: Any, *, is_new: bool) -> str:
         if is_new:
-            return f"{_field_phrase(field)} is required, but not in {self._earlier_name}. Make it optional."
-        return f"{_field_phrase(field)} is required in {self._earlier_name}, but it was removed. Keep it."
+            return f"{_field_phrase(field)} is required, but not in {self._earlier_version_name}. Make it optional."
+        return f"{_field_phrase(field)} is required in {self._earlier_version_name}, but it was removed. Keep it."
 
     def _describe_lost_oneof_field(self, field: Any, oneof: str) -> str:
         if self._comparison.is_backward:
-            change = f"of {self._earlier_name} was removed from the oneof '{oneof}'"
+            change = f"of {self._earlier_version_name} was removed from the oneof '{oneof}'"
             return f"{_field_phrase(field)} {change}. Keep it, and mark it as deprecated."
         return (
-            f"{_field_phrase(field)} was added to the oneof '{oneof}', which {self._earlier_name} would read "
+            f"{_field_phrase(field)} was added to the oneof '{oneof}', which {self._earlier_version_name} would read "
             "as not set. Add it outside the oneof, or use a BACKWARD compatibility level."
         )
 
@@ -150,18 +152,18 @@ class _EvolutionChecker:
                 origins[origin.name if origin else field.number] = field
         if len(origins) > 1:
             first, second, *_ = origins.values()
-            where = "the new schema" if self._comparison.is_backward else self._earlier_name
+            where = "the new schema" if self._comparison.is_backward else self._earlier_version_name
             yield (
                 f"{_field_phrase(first)} and the field '{second.name}' share the oneof '{oneof.name}' "
                 f"only in {where}, which would lose one of them. Leave both where they were."
             )
 
 
-def _type_family(field: Any) -> str:
+def _compatible_type_family(field: Any) -> str:
     return _FAMILY_BY_TYPE.get(field_kind(field), field_kind(field))
 
 
-def _local_name(message: Any) -> str:
+def _name_without_package(message: Any) -> str:
     return str(message.full_name.removeprefix(f"{message.file.package}."))
 
 

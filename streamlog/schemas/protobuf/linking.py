@@ -126,26 +126,30 @@ def resolve_types(file: FileDescriptorProto, names: ProtoNameResolver) -> None:
             item.output_type, _ = names.resolve_type(item.output_type, name, DescriptorProto)
 
 
-def check_rules(file: FileDescriptorProto) -> None:
+def check_numbers_names_and_maps(file: FileDescriptorProto) -> None:
     """Raise InvalidSchema if a .proto file has duplicate or reserved numbers or names, or a bad map."""
     for name, item in iterate_declarations(file):
         if isinstance(item, DescriptorProto):
             ranges = [(span.start, span.end) for span in item.reserved_range]
             ranges += [(span.start, span.end) for span in item.extension_range]
-            _check_members(name, item.field, ranges, item.reserved_name, aliases=False)
+            _check_member_names_and_numbers(
+                name, item.field, ranges, item.reserved_name, aliases=False
+            )
             if item.options.map_entry:
                 _check_map_entry(name, item)
         elif isinstance(item, EnumDescriptorProto):
             ranges = [(span.start, span.end + 1) for span in item.reserved_range]
             aliases = item.options.allow_alias
-            _check_members(name, item.value, ranges, item.reserved_name, aliases=aliases)
+            _check_member_names_and_numbers(
+                name, item.value, ranges, item.reserved_name, aliases=aliases
+            )
         elif isinstance(item, FieldDescriptorProto) and item.number in _RESERVED_FIELD_NUMBERS:
             raise invalid_protobuf_error(
                 f"'{name}'", "Protobuf reserves 19000 to 19999. Use another number"
             )
 
 
-def _check_members(
+def _check_member_names_and_numbers(
     owner: str,
     members: Iterable[Any],
     ranges: list[tuple[int, int]],

@@ -95,7 +95,7 @@ def _empty_options_from_pool(options: Message, pool: DescriptorPool) -> Any:
         return type(options)()
 
 
-def option_texts(item: Any, pool: DescriptorPool) -> list[str]:
+def format_options(item: Any, pool: DescriptorPool) -> list[str]:
     """Return a declaration's options, each as `name = value`."""
     if not item.HasField("options"):
         return []
@@ -106,14 +106,14 @@ def option_texts(item: Any, pool: DescriptorPool) -> list[str]:
         raise invalid_protobuf_error(
             f"'{item.name}'", "the bytes of an option are damaged"
         ) from None
-    texts = list(_interpreted_texts(options))
+    texts = list(_format_interpreted_options(options))
     for option in item.options.uninterpreted_option:
         parts = (f"({n.name_part})" if n.is_extension else str(n.name_part) for n in option.name)
         texts.append(f"{'.'.join(parts)} = {_uninterpreted_value_text(option)}")
     return texts
 
 
-def _interpreted_texts(options: Message) -> Iterator[str]:
+def _format_interpreted_options(options: Message) -> Iterator[str]:
     for field, values in options.ListFields():
         if field.name == "uninterpreted_option":
             continue

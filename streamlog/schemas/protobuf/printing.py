@@ -27,7 +27,7 @@ from streamlog.schemas.protobuf.grammar import (
     camel_case,
     map_entry_name,
 )
-from streamlog.schemas.protobuf.options import option_texts
+from streamlog.schemas.protobuf.options import format_options
 from streamlog.schemas.protobuf.tokens import quote_literal, unescape
 
 _SCALAR_NAMES: Final = {number: name for name, number in SCALAR_TYPES.items()}
@@ -75,7 +75,7 @@ class _Printer:
 
     def _format_message(self, message: DescriptorProto, scope: str) -> list[str]:
         scope = f"{scope}.{message.name}"
-        maps = _map_entries(message, scope)
+        maps = _entry_types_printed_as_maps(message, scope)
         members: dict[int | None, list[str]] = {None: []}
         for field in self._sort_if_normalizing(message.field, "number"):
             in_oneof = field.HasField("oneof_index") and not field.proto3_optional
@@ -124,7 +124,7 @@ class _Printer:
             kind = _type_name(field)
         else:
             kind = f"{_LABEL_NAMES[field.label]} {_type_name(field)}"
-        options = option_texts(field, self._pool)
+        options = format_options(field, self._pool)
         if field.HasField("json_name") and field.json_name != camel_case(field.name):
             options.insert(0, f"json_name = {quote_literal(field.json_name)}")
         if field.HasField("default_value"):
@@ -136,7 +136,7 @@ class _Printer:
         for enum in self._sort_if_normalizing(enums, "name"):
             # The first value is the default, so it keeps its place.
             values = [
-                f"{value.name} = {value.number}{_format_bracketed_options(option_texts(value, self._pool))};"
+                f"{value.name} = {value.number}{_format_bracketed_options(format_options(value, self._pool))};"
                 for value in (*enum.value[:1], *self._sort_if_normalizing(enum.value[1:], "number"))
             ]
             reserved = self._format_reserved(enum, ENUM_NUMBER_MAX, end_offset=0)
@@ -181,7 +181,7 @@ class _Printer:
         ]
 
     def _format_options(self, item: Any) -> list[str]:
-        return [f"option {text};" for text in option_texts(item, self._pool)]
+        return [f"option {text};" for text in format_options(item, self._pool)]
 
     def _sort_if_normalizing(self, items: Iterable[Any], key: str) -> list[Any]:
         return (
@@ -189,7 +189,9 @@ class _Printer:
         )
 
 
-def _map_entries(message: DescriptorProto, scope: str) -> dict[str, DescriptorProto]:
+def _entry_types_printed_as_maps(
+    message: DescriptorProto, scope: str
+) -> dict[str, DescriptorProto]:
     """Return the nested map entry types that are printed as `map<…>` fields, by their full names.
 
     A payload selects its message by index. Clients that work from the descriptor count map entry types,

@@ -32,7 +32,7 @@ from streamlog.schemas.protobuf.imports import (
 )
 from streamlog.schemas.protobuf.printing import to_text
 from streamlog.schemas.protobuf.tokens import invalid_protobuf_error
-from streamlog.schemas.schema import Comparison, Schema, SchemaType, check_size
+from streamlog.schemas.schema import CompatibilityCheckContext, Schema, SchemaType, check_size
 
 _FILE_NAME: Final = "default"
 """The name of a schema's own file. A schema is the same whatever its file was called."""
@@ -76,7 +76,7 @@ class ProtobufSchema(Schema):
 
     def _find_import(self, name: str) -> LinkedProtoFile:
         if name in CONFLUENT_FILES:
-            return _confluent_file(name)
+            return _builtin_confluent_proto_file(name)
         if file := google_file(name):
             return file
         if name not in self.references:
@@ -108,8 +108,8 @@ class ProtobufSchema(Schema):
             raise InvalidPayload(str(error)) from None
 
     def decode_message(self, payload: bytes, kind: Any) -> Any:
-        indexes, position = wire.read_indexes(payload)
-        written = self._message_class_at(tuple(indexes)).DESCRIPTOR
+        indexes, position = wire.read_message_indexes(payload)
+        written = self._message_class_for_indexes(tuple(indexes)).DESCRIPTOR
         wanted = kind.DESCRIPTOR
         if written.full_name != wanted.full_name:
             raise InvalidPayload(f"is a {shorten(written.full_name)}, not a {wanted.full_name}")
@@ -124,8 +124,8 @@ class ProtobufSchema(Schema):
         self._parse_payload(payload)
 
     def _parse_payload(self, payload: bytes) -> Any:
-        indexes, position = wire.read_indexes(payload)
-        message = self._message_class_at(tuple(indexes))()
+        indexes, position = wire.read_message_indexes(payload)
+        message = self._message_class_for_indexes(tuple(indexes))()
         wire.check_wire_format(message.DESCRIPTOR, payload, position)
         try:
             message.MergeFromString(payload[position:])
@@ -138,11 +138,13 @@ class ProtobufSchema(Schema):
         if isinstance(value, Message):
             return self._encode_message(value)
         indexes = (0,) if message is None else self.message_indexes(message)
-        result = self._message_class_at(indexes)()
+        result = self._message_class_for_indexes(indexes)()
         try:
             values.fill_message(result, value, StepBudget(PAYLOAD_STEPS_MAX), native=native)
             _check_required_fields(result)
-            return wire.write_indexes(indexes) + bytes(result.SerializeToString(deterministic=True))
+            return wire.write_message_indexes(indexes) + bytes(
+                result.SerializeToString(deterministic=True)
+            )
         except LimitExceeded as error:
             raise InvalidPayload(str(error)) from None
         except EncodeError:
@@ -151,12 +153,12 @@ class ProtobufSchema(Schema):
     def _encode_message(self, message: Message) -> bytes:
         """Encode an instance of a generated class, which may come from another version of the schema."""
         _check_required_fields(message)
-        indexes = wire.write_indexes(self.message_indexes(message.DESCRIPTOR.full_name))
+        indexes = wire.write_message_indexes(self.message_indexes(message.DESCRIPTOR.full_name))
         payload = indexes + message.SerializeToString(deterministic=True)
         self.validate(payload)
         return payload
 
-    def _message_class_at(self, indexes: tuple[int, ...]) -> Any:
+    def _message_class_for_indexes(self, indexes: tuple[int, ...]) -> Any:
         if indexes not in self._class_by_indexes:
             names = [self.file.descriptor.package]
             messages = self.file.descriptor.message_type
@@ -194,7 +196,7 @@ class ProtobufSchema(Schema):
             messages = messages[indexes[-1]].nested_type
         return tuple(indexes)
 
-    def problems_reading(self, writer: Self, comparison: Comparison) -> list[str]:
+    def problems_reading(self, writer: Self, comparison: CompatibilityCheckContext) -> list[str]:
         return evolution.find_problems(self._descriptor, writer._descriptor, comparison)
 
 
@@ -214,7 +216,7 @@ def _link_descriptor(
     )
     options.interpret_options(descriptor, names, None)
     linking.resolve_types(descriptor, names)
-    linking.check_rules(descriptor)
+    linking.check_numbers_names_and_maps(descriptor)
     pool = linking.build_pool(descriptor, imports)
     options.interpret_options(descriptor, names, pool)
     return pool
@@ -257,7 +259,7 @@ def _check_strings_are_utf8(message: Any) -> None:
 
 
 @cache
-def _confluent_file(name: str) -> LinkedProtoFile:
+def _builtin_confluent_proto_file(name: str) -> LinkedProtoFile:
     return ProtobufSchema(CONFLUENT_FILES[name], {}).file
 
 

@@ -90,10 +90,10 @@ def fill_message(
     message.SetInParent()
     if descriptor.file.name == _WRAPPERS_FILE:
         _set_field(message, descriptor.fields[0], value, budget, depth, native)
-    elif descriptor.file.name in _FILES_WITH_SPECIAL_JSON and not _is_given_as_fields(
+    elif descriptor.file.name in _FILES_WITH_SPECIAL_JSON and not _is_well_known_type_as_dict(
         descriptor, value
     ):
-        _fill_well_known(message, value)
+        _fill_well_known_type(message, value)
     elif isinstance(value, Mapping):
         for name, item in value.items():
             field = _field_named(descriptor, name, budget)
@@ -106,11 +106,11 @@ def fill_message(
         raise InvalidPayload(f"must be an object, but it is {short_repr(value)}")
 
 
-def _is_given_as_fields(descriptor: Any, value: Any) -> bool:
+def _is_well_known_type_as_dict(descriptor: Any, value: Any) -> bool:
     return isinstance(value, Mapping) and descriptor.name in ("Timestamp", "Duration", "FieldMask")
 
 
-def _fill_well_known(message: Any, value: Any) -> None:
+def _fill_well_known_type(message: Any, value: Any) -> None:
     name = message.DESCRIPTOR.name
     try:
         if name == "Timestamp" and isinstance(value, datetime) and value.tzinfo:

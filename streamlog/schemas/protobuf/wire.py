@@ -30,7 +30,7 @@ _FIELDS_PER_STEP: Final = 8
 _TRUNCATED_PROBLEM: Final = "is cut off before its end"
 
 
-def read_indexes(payload: bytes) -> tuple[list[int], int]:
+def read_message_indexes(payload: bytes) -> tuple[list[int], int]:
     """Parse the indexes with which a payload selects its message type, in Confluent's wire format.
 
     Return them, and the position at which the message itself begins.
@@ -48,7 +48,7 @@ def read_indexes(payload: bytes) -> tuple[list[int], int]:
     raise InvalidPayload("does not start with valid message indexes")
 
 
-def write_indexes(indexes: Sequence[int]) -> bytes:
+def write_message_indexes(indexes: Sequence[int]) -> bytes:
     """Encode the message indexes with which a Protobuf payload starts."""
     output = bytearray()
     for index in [0] if list(indexes) == [0] else [len(indexes), *indexes]:

@@ -26,7 +26,7 @@ from streamlog.storage.group.group_files import LogHost
 from streamlog.storage.group.records import StoredRecords
 from streamlog.storage.history.history_file import HistoryFile, HistoryFileWriter
 from streamlog.storage.history.rewriter import Rewriter
-from streamlog.storage.history.sieve import BYTES_PER_CALL, KeyMap, Rules, cost_bytes
+from streamlog.storage.history.sieve import BYTES_PER_CALL, KeyMap, Rules, cleaning_cost_bytes
 from streamlog.storage.segments.orders import CleaningOrder
 from streamlog.storage.segments.segment_index import NO_TIMESTAMP
 from streamlog.storage.segments.transactions import LogTransactions
@@ -66,7 +66,7 @@ class CleaningPacer(Protocol):
     async def __call__(self, size_bytes: int, /, *, is_read: bool = True) -> None:
         """Count `size_bytes` of work against the rate limit, and pause if necessary.
 
-        The work is either a read, as measured by `cost_bytes`, or newly allocated memory.
+        The work is either a read, as measured by `cleaning_cost_bytes`, or newly allocated memory.
         """
 
 
@@ -95,24 +95,24 @@ def is_compaction_due(records: StoredRecords, order: CleaningOrder) -> bool:
     )
 
 
-async def drop_deleted_files(records: StoredRecords, order: CleaningOrder) -> None:
+async def drop_unneeded_history_files(records: StoredRecords, order: CleaningOrder) -> None:
     """Remove the history files that are no longer needed from the disk.
 
     A file is not needed if all its records are deleted or in the object store, or if the manifest does
     not list it. Raises LogCorrupt if the replica has lost records, because an unlisted file may then
     hold their only copy.
     """
-    records.check_no_gap()
+    records.check_history_reaches_log()
     history = records.history
-    first = max(order.start, records.released_below, records.remote_end)
+    first = max(order.start, records.local_files_dropped_below, records.remote_end)
     if history.files and history.files[0].info.end <= first:
         kept = [file for file in history.files if file.info.end > first]
         start = max(order.start, history.manifest.start)
         await history.commit(replace(history.manifest, start=start), kept)
-    await history.remove_unlisted()
+    await history.remove_unlisted_files()
     if not history.closed and not any(file.directory.is_damaged for file in history.files):
         damage = records.segments.directory.resources.damage
-        damage.close_report(
+        damage.clear_damage(
             records.creation.group_id, Position(0), repaired=False, of_snapshot=True
         )
 
@@ -142,13 +142,13 @@ class CleaningPass:
         self._order = order
         self._settings = settings
         self._host = host
-        self._pace = pace
+        self._pacer = pace
         self._worker = host.segment_logs.resources.worker
         self._deleted_below = max(order.start, self._history.manifest.start)
         self._start = max(self._deleted_below, records.remote_end)
         self._transactions = transactions
-        self._read_bytes = READ_BYTES
-        self.removed_count = 0
+        self._read_size_bytes = READ_BYTES
+        self.removed_record_count = 0
         """The number of records that the pass has removed so far."""
 
     async def run(self) -> None:
@@ -166,13 +166,13 @@ class CleaningPass:
             for each in records.orders
             if each.erasure and history.manifest.end < each.position <= order.position
         )
-        keys, mapped = await self._map_keys()
+        keys, mapped = await self._build_key_map()
         end = order.rewrite_below
         if mapped < order.compact_below:
             end = records.creation.first_position(mapped)
         rules = Rules(self._start, keys, min(order.tombstones_below, mapped), erasures)
-        for group in self._group_sources(await self._list_sources(offset_at(end))):
-            if not await self._is_unchanged(group, rules, mapped):
+        for group in self._group_files_to_merge(await self._list_source_files(offset_at(end))):
+            if not await self._may_skip_rewrite(group, rules, mapped):
                 await self._replace_sources(group, await self._rewrite_sources(group, rules))
         end = max(end, history.manifest.end)
         manifest = replace(
@@ -180,7 +180,7 @@ class CleaningPass:
         )
         await history.commit(manifest, self._retained_files)
 
-    async def _map_keys(self) -> tuple[KeyMap | None, Offset]:
+    async def _build_key_map(self) -> tuple[KeyMap | None, Offset]:
         """Map each key to its latest offset. Return the map, and the offset below which to compact."""
         offset = max(self._history.manifest.compacted_below, self._start)
         end = self._order.compact_below
@@ -190,14 +190,14 @@ class CleaningPass:
         # The first keys would make the system provide the whole table at once, and delay producers.
         for begin in range(0, keys.table_bytes - TOUCH_BYTES, TOUCH_BYTES):
             await self._worker.run(partial(keys.table.touch, begin, TOUCH_BYTES))
-            await self._pace(TOUCH_BYTES, is_read=False)
+            await self._pacer(TOUCH_BYTES, is_read=False)
         while offset < end and not keys.is_full:
             offset = await self._worker.run(
                 partial(keys.add, await self._read_frames(offset, end), offset)
             )
         return keys, min(offset, end)
 
-    async def _list_sources(self, end: Offset) -> list[_SourceFile]:
+    async def _list_source_files(self, end: Offset) -> list[_SourceFile]:
         """Return the files to clean: the history's, then the segments' uncleaned parts below `end`."""
         sources = []
         for file in self._retained_files:
@@ -225,7 +225,7 @@ class CleaningPass:
         wanted = max(self._settings.file_bytes, 2 * self._history.size_bytes // FILES_MAX)
         return min(wanted, FILE_BYTES_MAX)
 
-    def _group_sources(self, sources: Sequence[_SourceFile]) -> Iterator[list[_SourceFile]]:
+    def _group_files_to_merge(self, sources: Sequence[_SourceFile]) -> Iterator[list[_SourceFile]]:
         """Yield lists of adjacent source files. Each list is to be merged into one file."""
         group: list[_SourceFile] = []
         size_bytes = 0
@@ -246,7 +246,7 @@ class CleaningPass:
         if group:
             yield group
 
-    async def _is_unchanged(
+    async def _may_skip_rewrite(
         self, group: Sequence[_SourceFile], rules: Rules, mapped: Offset
     ) -> bool:
         """Return whether cleaning would leave these files as they are.
@@ -289,7 +289,7 @@ class CleaningPass:
             async with self._history.locked_for_change():
                 files.append(await writer.finish(rewriter.first_tombstone, newest_ms))
             offset = writer.end
-            self.removed_count = self.removed_count + rewriter.removed_count
+            self.removed_record_count = self.removed_record_count + rewriter.removed_record_count
         invariant(offset == end, "a source ends where a batch does", offset=offset, end=end)
         return files
 
@@ -305,19 +305,19 @@ class CleaningPass:
         position = max(history.manifest.end, self._records.creation.first_position(end))
         manifest = replace(history.manifest, start=self._deleted_below, end=position)
         await history.commit(manifest, [*before, *new, *after])
-        await history.remove_unlisted()
+        await history.remove_unlisted_files()
 
     async def _read_frames(self, offset: Offset, end: Offset) -> bytes:
         position = self._records.creation.first_position(end)
         frames = await self._records.read_local(
-            offset, position, self._read_bytes, self._transactions
+            offset, position, self._read_size_bytes, self._transactions
         )
-        cost = cost_bytes(frames)
-        self._read_bytes = READ_BYTES
+        cost = cleaning_cost_bytes(frames)
+        self._read_size_bytes = READ_BYTES
         if cost == len(frames):  # If they were compressed, one call could not handle more.
             allowed_bytes = self._settings.bytes_per_second // READS_PER_SECOND
-            self._read_bytes = max(READ_BYTES, min(allowed_bytes, BYTES_PER_CALL))
-        await self._pace(cost)
+            self._read_size_bytes = max(READ_BYTES, min(allowed_bytes, BYTES_PER_CALL))
+        await self._pacer(cost)
         return frames
 
     async def _write_frames(self, writer: HistoryFileWriter, frames: bytes) -> None:

@@ -19,7 +19,7 @@ from replication.errors import invariant
 from replication.types import GroupCreation, Position
 from replication.v1.membership_mapping import group_creation_to_proto
 from streamlog.storage import storage_codec
-from streamlog.storage.group.group_files import GroupFiles
+from streamlog.storage.group.group_files import SegmentFileWorker
 from streamlog.storage.group.log_start import LogStartMover
 from streamlog.storage.group.write_queue import GroupWrite, RaftGroupState, WriteQueue
 from streamlog.storage.segments.segment_file import SegmentCheckpoint
@@ -32,7 +32,7 @@ from streamlog.storage.v1.storage_mapping import (
 
 
 @dataclass(frozen=True, slots=True)
-class CapturedGroup:
+class CapturedGroupState:
     """The state of a Raft group as a checkpoint stores it."""
 
     lsn: int
@@ -43,7 +43,7 @@ class CapturedGroup:
     """A serialized GroupCheckpoint."""
 
 
-class GroupCapture:
+class GroupStateCapturer:
     """Tracks one Raft group's writes, so that its checkpointed state matches its fsynced files."""
 
     def __init__(
@@ -51,7 +51,7 @@ class GroupCapture:
         creation: GroupCreation,
         base_lsn: int,
         *,
-        files: GroupFiles,
+        files: SegmentFileWorker,
         queue: WriteQueue,
         start: LogStartMover,
         state: Callable[[], RaftGroupState],
@@ -65,7 +65,7 @@ class GroupCapture:
         self._current_state = state
         self._last_write = GroupWrite(None, (), lsn=base_lsn)
         self._writes_during_capture: list[GroupWrite] | None = None
-        self._truncations = 0
+        self._truncation_count = 0
 
     def record_write(self, write: GroupWrite) -> None:
         """Record the group's newest write. The group's state must already reflect it."""
@@ -76,26 +76,26 @@ class GroupCapture:
 
     def on_truncated(self) -> None:
         """Note that the log was truncated, which makes a running `capture` call start over."""
-        self._truncations += 1
+        self._truncation_count += 1
 
-    async def capture(self) -> CapturedGroup:
+    async def capture(self) -> CapturedGroupState:
         """Fsync the Raft group's segment files, and return the matching state for a checkpoint.
 
         Raises StorageFailed.
         """
-        while (captured := await self._files.run_exclusively(self._checkpoint_files)) is None:
+        while (captured := await self._files.run_exclusively(self._sync_segment_files)) is None:
             pass
-        await self._queue.wait_until_durable(self._queue.last_index)
+        await self._queue.wait_until_durable(self._queue.last_write_index)
         durable, write = captured
         state = write.state
         write.state = None
         assert state is not None
         lsn = max(write.lsn, self._base_lsn)
         end = durable.end.end if durable is not None else Position(0)
-        message = self._checkpoint_message(state, durable, lsn)
-        return CapturedGroup(lsn, end, message.SerializeToString(deterministic=True))
+        message = self._build_checkpoint_message(state, durable, lsn)
+        return CapturedGroupState(lsn, end, message.SerializeToString(deterministic=True))
 
-    async def _checkpoint_files(self) -> tuple[SegmentCheckpoint | None, GroupWrite] | None:
+    async def _sync_segment_files(self) -> tuple[SegmentCheckpoint | None, GroupWrite] | None:
         """Fsync the segment files. Return the durable end of the log, and the write that ended there.
 
         Return None if the log was truncated during the fsync.
@@ -107,20 +107,20 @@ class GroupCapture:
         first.state = self._current_state()
         self._writes_during_capture = history = [first]
         segments = self._files.segments
-        truncations = self._truncations
+        truncations = self._truncation_count
         durable = await segments.checkpoint() if segments is not None else None
         self._writes_during_capture = None
-        if self._truncations != truncations:
+        if self._truncation_count != truncations:
             return None
         if durable is None:
             return None, first
         found = [w for w in history if w.state is not None and w.state.end == durable.end]
         invariant(found, "a checkpoint ends where some write ended", end=durable.end)
         assert found[0].state is not None
-        self._start.on_captured(found[0].state.start.end, durable.end.end)
+        self._start.on_checkpoint_prepared(found[0].state.start.end, durable.end.end)
         return durable, found[0]
 
-    def _checkpoint_message(
+    def _build_checkpoint_message(
         self, state: RaftGroupState, durable: SegmentCheckpoint | None, lsn: int
     ) -> storage_pb2.GroupCheckpoint:
         message = storage_pb2.GroupCheckpoint(

@@ -107,7 +107,7 @@ class LogHost(Protocol):
         ...
 
 
-class GroupFiles:
+class SegmentFileWorker:
     """Runs the writes, truncations and other jobs on one Raft group's segment files, one at a time."""
 
     def __init__(
@@ -121,14 +121,14 @@ class GroupFiles:
         self._group_id = group_id
         self._queue = queue
         self._host = host
-        self._write_bytes = write_bytes
+        self._write_threshold_bytes = write_bytes
         self.segments: SegmentLog | None = None
         """The segment log. It may be replaced only before any work begins, or within a job."""
         self._is_working = False
         self._jobs: list[_QueuedJob] = []
         self._job_arrived: asyncio.Future[None] | None = None
         """Wakes the task while it waits for a job that may run before a cut."""
-        self._cut_failed_s: float | None = None
+        self._truncate_failing_since_s: float | None = None
         """When a cut first failed because of damaged files."""
         self._pending_truncations = 0
         self._is_write_requested = False
@@ -139,7 +139,7 @@ class GroupFiles:
         assert self.segments is not None
         pending = self.segments.tail.pending_bytes
         self._host.set_unwritten_bytes(self._group_id, pending)
-        if pending >= self._write_bytes:
+        if pending >= self._write_threshold_bytes:
             self.start_work_if_needed()
 
     def write_soon(self) -> None:
@@ -157,7 +157,7 @@ class GroupFiles:
 
     def _on_truncation_durable(self) -> None:
         self._pending_truncations -= 1
-        self._wake_repair_wait()
+        self._wake_repair_job_waiter()
         self.start_work_if_needed()
 
     def start_work_if_needed(self) -> None:
@@ -180,7 +180,7 @@ class GroupFiles:
             raise self._failure
         done: asyncio.Future[ResultT] = asyncio.get_running_loop().create_future()
         self._jobs.append(_QueuedJob(job, before_cut, done))
-        self._wake_repair_wait()
+        self._wake_repair_job_waiter()
         self.start_work_if_needed()
         return await done
 
@@ -191,7 +191,7 @@ class GroupFiles:
             done = self._jobs.pop(0).done
             if not done.done():
                 done.set_exception(error)
-        self._wake_repair_wait()
+        self._wake_repair_job_waiter()
 
     def _has_work(self) -> bool:
         if self._pending_truncations:
@@ -201,7 +201,7 @@ class GroupFiles:
         if self.segments is None:
             return False
         pending = self.segments.pending_bytes
-        if pending >= self._write_bytes or (self._is_write_requested and pending > 0):
+        if pending >= self._write_threshold_bytes or (self._is_write_requested and pending > 0):
             return True
         return self.segments.needs_cut
 
@@ -217,7 +217,7 @@ class GroupFiles:
     async def _do_next_step(self) -> None:
         segments = self.segments
         if segments is not None and segments.needs_cut:
-            await self._cut_or_repair_files(segments)
+            await self._truncate_or_repair_files(segments)
             return
         covered = self._queue.direct_appends()
         if covered:
@@ -235,10 +235,10 @@ class GroupFiles:
             return
         assert segments is not None
         self._is_write_requested = False
-        await segments.write_pending()
+        await segments.write_pending_frames()
         self._host.set_unwritten_bytes(self._group_id, segments.pending_bytes)
 
-    async def _cut_or_repair_files(self, segments: SegmentLog) -> None:
+    async def _truncate_or_repair_files(self, segments: SegmentLog) -> None:
         """Apply log truncations to the segment files or, if damage prevents that, run a repair job.
 
         Raises LogCorrupt if no repair job arrives in time.
@@ -247,15 +247,17 @@ class GroupFiles:
             await segments.cut_files()
         except LogCorrupt:
             now_s = asyncio.get_running_loop().time()
-            if self._cut_failed_s is None:
-                self._cut_failed_s = now_s
-            waiting = await self._wait_for_repair_job(self._cut_failed_s + REPAIR_TIMEOUT_S)
+            if self._truncate_failing_since_s is None:
+                self._truncate_failing_since_s = now_s
+            waiting = await self._wait_for_repair_job(
+                self._truncate_failing_since_s + REPAIR_TIMEOUT_S
+            )
             if waiting is not None:
                 await self._run_job(waiting)
             elif self._failure is None:
                 raise
         else:
-            self._cut_failed_s = None
+            self._truncate_failing_since_s = None
 
     async def _wait_for_repair_job(self, deadline_s: float) -> _QueuedJob | None:
         """Wait for a job that may repair the damaged files, which is one queued with `before_cut`.
@@ -281,7 +283,7 @@ class GroupFiles:
                 self._job_arrived = None
         return None
 
-    def _wake_repair_wait(self) -> None:
+    def _wake_repair_job_waiter(self) -> None:
         if self._job_arrived is not None and not self._job_arrived.done():
             self._job_arrived.set_result(None)
 

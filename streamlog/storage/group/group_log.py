@@ -43,8 +43,8 @@ from replication.v1.membership_mapping import group_creation_to_proto
 from streamlog.storage import storage_codec
 from streamlog.storage.damage import DamageReports
 from streamlog.storage.group.cleaning import CleaningPacer, CleaningPass, CleaningSettings
-from streamlog.storage.group.group_capture import CapturedGroup, GroupCapture
-from streamlog.storage.group.group_files import GroupFiles, LogHost
+from streamlog.storage.group.group_capture import CapturedGroupState, GroupStateCapturer
+from streamlog.storage.group.group_files import LogHost, SegmentFileWorker
 from streamlog.storage.group.group_snapshot import GroupSnapshot
 from streamlog.storage.group.install import begin_install, remove_file
 from streamlog.storage.group.log_start import LogStartMover
@@ -106,25 +106,25 @@ class GroupLog:
         self._log_starts: LogStartsAt = state.log_starts
         self._segments = segments
         self._frame_bytes_max = host.settings.journal.frame_bytes_max
-        self._direct_bytes = host.settings.direct_bytes_effective
+        self._direct_append_bytes_min = host.settings.direct_bytes_effective
         self._queue = WriteQueue(
             creation.group_id, host.journal, self._frame_bytes_max, host.on_write_durable
         )
         self._snapshot = GroupSnapshot(creation, host)
-        self._files = GroupFiles(
+        self._file_worker = SegmentFileWorker(
             creation.group_id,
             self._queue,
             host,
             write_bytes=host.settings.segment_write_bytes,
         )
-        self._files.segments = segments
+        self._file_worker.segments = segments
         self._start = LogStartMover(
-            creation.group_id, state.start, self._files, host, self._on_start_moved
+            creation.group_id, state.start, self._file_worker, host, self._on_log_start_moved
         )
-        self._capture = GroupCapture(
+        self._state_capturer = GroupStateCapturer(
             creation,
             lsn,
-            files=self._files,
+            files=self._file_worker,
             queue=self._queue,
             start=self._start,
             state=self._current_state,
@@ -135,7 +135,7 @@ class GroupLog:
         self.orders: Sequence[CleaningOrder] = ()
         """The log's cleaning orders, committed or not. Most logs never have one."""
         if segments is not None:
-            self._use_records(segments, self._new_history(state.generation))
+            self._set_stored_records(segments, self._new_history(state.generation))
 
     # What replication reads.
 
@@ -284,13 +284,13 @@ class GroupLog:
             if entry.control:
                 *earlier, last = split_at_segment_starts(frames, entries)
                 for run in earlier:
-                    self._append_run(None, frames[run], entries[run])
-                self._append_run(write, frames[last], entries[last])
+                    self._append_to_one_segment(None, frames[run], entries[run])
+                self._append_to_one_segment(write, frames[last], entries[last])
                 self._notify_cleaner()
                 return
-        self._append_run(write, frames, entries)
+        self._append_to_one_segment(write, frames, entries)
 
-    def _append_run(
+    def _append_to_one_segment(
         self, write: WriteSequence | None, frames: Sequence[bytes], entries: Sequence[EntryMeta]
     ) -> None:
         """Append entries that all go to one segment, and queue the write that makes them durable."""
@@ -315,14 +315,14 @@ class GroupLog:
         ):
             # Once the order is durable, so are the journal frames of all records that it erases.
             purge = partial(self._host.request_journal_purge, self._creation.topic_id)
-        if size >= self._direct_bytes:
+        if size >= self._direct_append_bytes_min:
             direct = DirectAppend(frames, entries, begin, place)
             self._submit_write(GroupWrite(write, (), direct=direct, on_durable=purge))
-            self._files.start_work_if_needed()
+            self._file_worker.start_work_if_needed()
         else:
             pending = build_append_frames(group_id, frames, entries, begin, self._frame_bytes_max)
             self._submit_write(GroupWrite(write, pending, on_durable=purge))
-        self._files.on_appended()
+        self._file_worker.on_appended()
 
     def _has_erasure_from(self, position: Position) -> bool:
         """Return whether a cleaning order at or above the position erases keys."""
@@ -338,15 +338,18 @@ class GroupLog:
             end=self.end.end,
         )
         self.segment_log.truncate(end)
-        self._capture.on_truncated()
+        self._state_capturer.on_truncated()
         self._start.on_truncated(end)
         self._memberships = tuple(
             entry for index, entry in enumerate(self._memberships) if index == 0 or entry[0] < end
         )
         self._log_starts = tuple(entry for entry in self._log_starts if entry[0] < end)
         self._queue.truncate(end)
-        self._journal_frame(
-            FrameKind.TRUNCATE, encode_truncate(end), write, self._files.pause_for_truncation()
+        self._write_journal_frame(
+            FrameKind.TRUNCATE,
+            encode_truncate(end),
+            write,
+            self._file_worker.pause_for_truncation(),
         )
 
     def save_hard_state(self, write: WriteSequence, state: HardState) -> None:
@@ -358,12 +361,12 @@ class GroupLog:
         )
         self._hard_state = state
         content = encode_hard_state(state.term, state.vote)
-        self._journal_frame(FrameKind.HARD_STATE, content, write)
+        self._write_journal_frame(FrameKind.HARD_STATE, content, write)
 
     def log_start_committed(self, start: Position) -> None:
         """Move the log's start to `start` once a checkpoint covers everything below it."""
         if self._segments is not None and start > self._start.requested_start.end:
-            self._request_start(start)
+            self._request_log_start(start)
 
     async def save_snapshot(self, through: LogPosition, data: bytes) -> None:
         segments = self.segment_log
@@ -374,14 +377,14 @@ class GroupLog:
         bases = [segment.base for segment in segments.segments]
         start = Position(max((base for base in bases if base <= through.end), default=0))
         if start > self._start.requested_start.end:
-            self._request_start(start)
+            self._request_log_start(start)
             await self._host.checkpoint_now()
             await self._start.move_if_safe()
 
     async def load_snapshot(self) -> tuple[LogPosition, bytes] | None:
         """Load the state machine's snapshot, which replaces the entries below the log's start.
 
-        See `snapshot_file.load_for_start`.
+        See `snapshot_file.load_covering_log_start`.
         """
         while True:
             segments = self._segments
@@ -449,19 +452,19 @@ class GroupLog:
         segments = self.segment_log
         damage = self._damage
         group_id = self._creation.group_id
-        segment = await self._files.run_exclusively(
+        segment = await self._file_worker.run_exclusively(
             partial(segments.begin_repair, start), before_cut=True
         )
         if segment is None or self._segments is not segments:
-            damage.close_report(group_id, start, repaired=False)
+            damage.clear_damage(group_id, start, repaired=False)
             return False
-        size = await segment.stage_copy(fetch)
+        size = await segment.download_repair_copy(fetch)
 
         async def replace() -> bool:
             return self._segments is segments and await segments.finish_repair(segment, size)
 
-        replaced = await self._files.run_exclusively(replace, before_cut=True)
-        damage.close_report(group_id, start, repaired=replaced)
+        replaced = await self._file_worker.run_exclusively(replace, before_cut=True)
+        damage.clear_damage(group_id, start, repaired=replaced)
         self._start.move_in_background()  # Moving the start may have waited for this repair.
         return replaced
 
@@ -481,11 +484,11 @@ class GroupLog:
             await self._host.checkpoint_now()
         return CleaningPass(records, order, settings, self._host, pace, transactions)
 
-    def release_cleaned(self) -> None:
+    def release_cleaned_segments(self) -> None:
         """Drop the Raft log's entries that the cleaner has already rewritten into the history."""
         self.log_start_committed(self.records.history.manifest.end)
 
-    async def release_tiered(self, order: CleaningOrder, end: Offset) -> None:
+    async def release_tiered_files(self, order: CleaningOrder, end: Offset) -> None:
         """Drop the local files below `end`, because the committed `order` put them in the object store.
 
         Only whole files are dropped. A checkpoint must cover the order first. Otherwise a crash could
@@ -493,10 +496,13 @@ class GroupLog:
         """
         records = self.records
         offset_at = self._creation.offset_at
-        if end > records.released_below and self._start.checkpointed_end <= order.position:
+        if (
+            end > records.local_files_dropped_below
+            and self._start.checkpointed_end <= order.position
+        ):
             await self._host.checkpoint_now()
         if records is self._records and self._start.checkpointed_end > order.position:
-            records.released_below = max(records.released_below, end)
+            records.local_files_dropped_below = max(records.local_files_dropped_below, end)
             bases = (Position(each.base) for each in records.segments.segments)
             moved = (base for base in bases if offset_at(base) <= end and base <= order.position)
             self.log_start_committed(max(moved, default=Position(0)))
@@ -514,38 +520,38 @@ class GroupLog:
         """The number in the name of the log's segment directory. Each snapshot install raises it."""
         return self._generation
 
-    async def resume_start_move(self) -> None:
+    async def resume_log_start_move(self) -> None:
         """Finish a move of the log's start that a restart interrupted. Take a checkpoint first.
 
         Raft reads the log's start only once, and would otherwise serve deleted records again.
         """
         await self._start.move_if_safe()
 
-    async def capture(self) -> CapturedGroup:
+    async def capture(self) -> CapturedGroupState:
         """Fsync the segment files, and return the Raft group's state for a checkpoint."""
-        return await self._capture.capture()
+        return await self._state_capturer.capture()
 
-    def on_checkpointed(self, captured: CapturedGroup) -> None:
+    def on_checkpointed(self, captured: CapturedGroupState) -> None:
         """Note that the checkpoint which stores `captured` is durable. The log's start may then move."""
         self._start.on_checkpointed(captured.end)
 
-    def journal_creation(self) -> None:
+    def write_creation_to_journal(self) -> None:
         """Write the Raft group's creation to the journal."""
         content = group_creation_to_proto(self._creation).SerializeToString(deterministic=True)
-        self._journal_frame(FrameKind.CREATED, content)
+        self._write_journal_frame(FrameKind.CREATED, content)
 
     async def delete(self) -> None:
         """Write the Raft group's deletion to the journal, durably. Raises StorageFailed."""
-        self._journal_frame(FrameKind.DELETED, b"")
+        self._write_journal_frame(FrameKind.DELETED, b"")
         await self.wait_until_durable()
 
     def write_soon(self) -> None:
         """Start writing the pending frames to the segment files."""
-        self._files.write_soon()
+        self._file_worker.write_soon()
 
     async def wait_until_durable(self) -> None:
         """Wait until every write so far is durable. Raises StorageFailed."""
-        await self._queue.wait_until_durable(self._queue.last_index)
+        await self._queue.wait_until_durable(self._queue.last_write_index)
 
     async def close(self) -> None:
         """Close the log's segment files and history files."""
@@ -560,18 +566,18 @@ class GroupLog:
 
         async def job() -> None:
             await self.close()
-            self._files.segments = None
+            self._file_worker.segments = None
 
-        await self._files.run_exclusively(job, before_cut=True)
+        await self._file_worker.run_exclusively(job, before_cut=True)
 
     def fail(self, error: StorageFailed) -> None:
         """Make all later writes and file work raise `error`."""
         self._queue.fail(error)
-        self._files.fail(error)
+        self._file_worker.fail(error)
 
     # Private helpers.
 
-    def _journal_frame(
+    def _write_journal_frame(
         self,
         kind: FrameKind,
         content: bytes,
@@ -594,11 +600,11 @@ class GroupLog:
         )
 
     def _submit_write(self, write: GroupWrite) -> None:
-        self._capture.record_write(write)
+        self._state_capturer.record_write(write)
         self._queue.submit(write)
         self._host.mark_changed(self._creation.group_id)
 
-    def _request_start(self, start: Position) -> None:
+    def _request_log_start(self, start: Position) -> None:
         """Write a new start of the log to the journal. The older segments are removed later."""
         term = self.term_at(start)
         invariant(term is not None, "a start lies within the log", start=start, end=self.end.end)
@@ -608,7 +614,9 @@ class GroupLog:
         message = storage_pb2.LogStartMoved(
             start=log_position_to_proto(self._start.requested_start)
         )
-        self._journal_frame(FrameKind.LOG_START, message.SerializeToString(), on_durable=durable)
+        self._write_journal_frame(
+            FrameKind.LOG_START, message.SerializeToString(), on_durable=durable
+        )
 
     @property
     def _damage(self) -> DamageReports:
@@ -617,7 +625,7 @@ class GroupLog:
     def _new_history(self, generation: int) -> ReplicaHistory:
         return ReplicaHistory(self._host.segment_logs, self._creation, generation, self._host.fail)
 
-    def _use_records(self, segments: SegmentLog, history: ReplicaHistory) -> None:
+    def _set_stored_records(self, segments: SegmentLog, history: ReplicaHistory) -> None:
         self._records = StoredRecords(self._creation, segments, history, self._start)
         self.orders = self._records.orders
         self._notify_cleaner()
@@ -628,7 +636,7 @@ class GroupLog:
             resources = self._host.segment_logs.resources
             resources.logs_to_clean.add(self._creation.group_id, resources.clock.monotonic_ms())
 
-    def _on_start_moved(self) -> None:
+    def _on_log_start_moved(self) -> None:
         self._memberships = rebase_memberships(self._memberships, self.start.end)
 
     async def _switch_to_installed_log(
@@ -642,20 +650,20 @@ class GroupLog:
         async def job() -> None:
             old = self._records
             self._segments = segments
-            self._use_records(segments, history)
+            self._set_stored_records(segments, history)
             self._generation = message.generation
             self._start.on_log_replaced(segments.start, segments.end.end)
             self._memberships = storage_codec.decode_memberships(message.memberships)
             self._log_starts = storage_codec.decode_log_starts(message.log_starts)
-            self._files.segments = segments
+            self._file_worker.segments = segments
             self._snapshot.on_replaced()
-            self._journal_frame(FrameKind.INSTALLED, message.SerializeToString())
+            self._write_journal_frame(FrameKind.INSTALLED, message.SerializeToString())
             if old is not None:
                 await old.history.close()
                 await old.segments.close()
 
-        await self._files.run_exclusively(job, before_cut=True)
-        await self._queue.wait_until_durable(self._queue.last_index)
+        await self._file_worker.run_exclusively(job, before_cut=True)
+        await self._queue.wait_until_durable(self._queue.last_write_index)
         # The journal may hold records that the copy no longer has.
         self._host.request_journal_purge(self._creation.topic_id)
         try:

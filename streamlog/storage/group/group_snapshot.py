@@ -34,14 +34,14 @@ class GroupSnapshot:
             raise self._report_failure("saving a snapshot", error) from error
 
     async def load(self, generation: int, start: Position) -> tuple[LogPosition, bytes] | None:
-        """Load the snapshot for a log that begins at `start`. See `snapshot_file.load_for_start`.
+        """Load the snapshot for a log that begins at `start`. See `snapshot_file.load_covering_log_start`.
 
         Raises LogCorrupt or StorageFailed.
         """
         disk, path, identity = self._file_location(generation)
         freed = self._creation.freed_by_snapshots
         try:
-            return await snapshot_file.load_for_start(
+            return await snapshot_file.load_covering_log_start(
                 disk, path, identity, start, freed_by_snapshots=freed
             )
         except OSError as error:
@@ -62,7 +62,7 @@ class GroupSnapshot:
 
     def on_replaced(self) -> None:
         """Mark a damaged snapshot as repaired, because a new snapshot was saved or installed."""
-        self._host.segment_logs.resources.damage.close_report(
+        self._host.segment_logs.resources.damage.clear_damage(
             self._creation.group_id, Position(0), repaired=True, of_snapshot=True
         )
 

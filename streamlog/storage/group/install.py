@@ -39,7 +39,7 @@ from streamlog.storage.storage_codec import (
     MembershipsAt,
     encode_log_starts,
     encode_memberships,
-    log_starts_of,
+    log_start_moves_in,
     pending_log_starts,
 )
 from streamlog.storage.v1 import storage_pb2
@@ -75,7 +75,7 @@ class StagedInstall:
 
     @property
     def may_finish(self) -> bool:
-        return self.incoming_history.is_covered_by_orders(self.segments.state.orders)
+        return self.incoming_history.matches_cleaning_orders(self.segments.state.orders)
 
     @property
     def history_end(self) -> Offset:
@@ -101,10 +101,10 @@ class StagedInstall:
             self.segments.append(parts[run], entries[run])
         added = tuple((e.base, e.membership) for e in entries if e.membership is not None)
         self.memberships = (*self.memberships, *added)
-        self.log_starts = (*self.log_starts, *log_starts_of(entries))
+        self.log_starts = (*self.log_starts, *log_start_moves_in(entries))
         if self.segments.pending_bytes >= _WRITE_BYTES:
             try:
-                await self.segments.write_pending()
+                await self.segments.write_pending_frames()
             except OSError as error:
                 raise StorageFailed("writing a copy of a log", str(error)) from error
 
@@ -121,7 +121,7 @@ class StagedInstall:
             await self.segments.close()
             await disk.sync_directory(staging)
             # A crash, or a copy that could not be read back, can have left something there.
-            await self.logs.resources.files.forget_directory(final)
+            await self.logs.resources.files.evict_directory(final)
             await disk.remove_tree(final)
             await disk.rename(staging, final)
             await disk.sync_directory(group_directory(group_id))
@@ -176,7 +176,7 @@ async def begin_install(
     try:
         # An earlier copy that could not be read back left its files open.
         for earlier in (directory, incoming.history.path):
-            await logs.resources.files.forget_directory(earlier)
+            await logs.resources.files.evict_directory(earlier)
             await logs.disk.remove_tree(earlier)
         segments = await logs.create(creation, directory, start=start, log_state=log_state)
         path = snapshot_path(creation.group_id, generation)

@@ -17,7 +17,7 @@ from collections.abc import Callable
 
 from replication.errors import LogCorrupt, StorageFailed
 from replication.types import GroupId, LogPosition, Position
-from streamlog.storage.group.group_files import GroupFiles, LogHost
+from streamlog.storage.group.group_files import LogHost, SegmentFileWorker
 
 
 class LogStartMover:
@@ -27,17 +27,17 @@ class LogStartMover:
         self,
         group_id: GroupId,
         requested_start: LogPosition,
-        files: GroupFiles,
+        files: SegmentFileWorker,
         host: LogHost,
         on_moved: Callable[[], None],
     ) -> None:
         self.requested_start = requested_start
         """The start as journalled. The segment log's own start follows later."""
         self._group_id = group_id
-        self._files = files
+        self._file_worker = files
         self._host = host
         self._on_moved = on_moved
-        self._is_journalled = True
+        self._is_new_start_durable = True
         end = files.segments.end.end if files.segments is not None else Position(0)
         self._checkpointed_end = end
         self._captured_end = end
@@ -58,10 +58,10 @@ class LogStartMover:
         Return a callback, which the caller must run once the new start is durable in the journal.
         """
         self.requested_start = start
-        self._is_journalled = False
+        self._is_new_start_durable = False
 
         def durable() -> None:
-            self._is_journalled = self.requested_start == start
+            self._is_new_start_durable = self.requested_start == start
             self.move_in_background()
 
         return durable
@@ -71,7 +71,7 @@ class LogStartMover:
         self._checkpointed_end = min(self._checkpointed_end, end)
         self._captured_end = min(self._captured_end, end)
 
-    def on_captured(self, start: Position, end: Position) -> None:
+    def on_checkpoint_prepared(self, start: Position, end: Position) -> None:
         """Record the log's start and end as the checkpoint that is now being written stores them."""
         self._captured_start = start
         self._captured_end = end
@@ -88,7 +88,7 @@ class LogStartMover:
         The new log begins at `start`, and is fsynced up to `end`.
         """
         self.requested_start = start
-        self._is_journalled = True
+        self._is_new_start_durable = True
         self._checkpointed_end = self._captured_end = end
         self._checkpointed_start = self._captured_start = Position(0)
 
@@ -103,7 +103,7 @@ class LogStartMover:
             return
 
         async def job() -> None:
-            segments = self._files.segments
+            segments = self._file_worker.segments
             if segments is None or not self._may_move():
                 return
             self.is_moving = True
@@ -114,7 +114,7 @@ class LogStartMover:
             self._on_moved()
 
         try:
-            await self._files.run_exclusively(job)
+            await self._file_worker.run_exclusively(job)
         except (StorageFailed, LogCorrupt):
             return  # The error was already reported. The move is retried after a repair.
 
@@ -124,11 +124,13 @@ class LogStartMover:
         That is the requested start once it is journalled and a checkpoint covers it. Until then it is
         the start that the last checkpoint stored.
         """
-        is_covered = self._is_journalled and self.requested_start.end <= self._checkpointed_end
+        is_covered = (
+            self._is_new_start_durable and self.requested_start.end <= self._checkpointed_end
+        )
         return self.requested_start.end if is_covered else self._checkpointed_start
 
     def _may_move(self) -> bool:
-        segments = self._files.segments
+        segments = self._file_worker.segments
         return (
             segments is not None
             and segments.start.end < self._target_start() <= self._checkpointed_end

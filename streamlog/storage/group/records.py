@@ -22,12 +22,12 @@ from functools import cached_property
 
 from replication.errors import LogCorrupt, OffsetOutOfRange
 from replication.types import GroupCreation, Offset, Position
-from streamlog.model.batch import drop_offsetless_frames
+from streamlog.model.batch import drop_frames_without_offsets
 from streamlog.storage.damage import DamagedLogRange
 from streamlog.storage.group.log_start import LogStartMover
 from streamlog.storage.history.history import ReplicaHistory
 from streamlog.storage.history.history_copy import OutgoingHistory
-from streamlog.storage.segments.orders import NO_ORDER, CleaningOrder, committed_order
+from streamlog.storage.segments.orders import NO_ORDER, CleaningOrder, newest_committed_order
 from streamlog.storage.segments.retention import RetentionPolicy, SegmentExtent
 from streamlog.storage.segments.segment_log import SegmentLog
 from streamlog.storage.segments.time_lookup import find_record, find_timestamp
@@ -54,7 +54,7 @@ class StoredRecords:
         self.orders: Sequence[CleaningOrder] = segments.state.orders
         """The log's cleaning orders, committed or not. The list changes with appends and truncations."""
         self._start = start
-        self.released_below = Offset(0)
+        self.local_files_dropped_below = Offset(0)
         """The offset below which this replica drops its local records, because the tier has them."""
 
     @cached_property
@@ -66,7 +66,7 @@ class StoredRecords:
     # Bounds.
 
     @property
-    def last_order(self) -> CleaningOrder:
+    def last_cleaning_order(self) -> CleaningOrder:
         """The newest cleaning order, committed or not."""
         return self.orders[-1] if self.orders else NO_ORDER
 
@@ -75,12 +75,14 @@ class StoredRecords:
 
         The second value is None unless a cleaning order has set the partition's start.
         """
-        order = committed_order(self.orders, commit_end)
-        if not self.last_order.defines_start:
+        order = newest_committed_order(self.orders, commit_end)
+        if not self.last_cleaning_order.defines_partition_start:
             start = self.creation.offset_at(raft_start)
             return (order.start, order.data_start) if order.start > start else (start, None)
-        if not order.defines_start:  # After a restart, a replica has yet to learn the commit.
-            order = next(each for each in self.orders if each.defines_start)
+        if (
+            not order.defines_partition_start
+        ):  # After a restart, a replica has yet to learn the commit.
+            order = next(each for each in self.orders if each.defines_partition_start)
         start = self.history.manifest.start
         return (order.start, order.data_start) if order.start >= start else (start, start)
 
@@ -102,13 +104,13 @@ class StoredRecords:
     @property
     def remote_end(self) -> Offset:
         """The offset below which this replica reads from the object store."""
-        tier = self.last_order.tier
+        tier = self.last_cleaning_order.tier
         return min(tier.end, self.local_start) if tier else Offset(0)
 
     @property
     def has_required_compaction(self) -> bool:
         """Whether this replica has compacted as far as the newest cleaning order requires."""
-        order = self.last_order
+        order = self.last_cleaning_order
         return max(self.history.manifest.compacted_below, order.start) >= order.required_below
 
     def may_serve(self, offset: Offset, commit_end: Position) -> bool:
@@ -118,17 +120,20 @@ class StoredRecords:
         consumer that read such a record and then moved to another replica would miss the deletion.
         Raises LogCorrupt.
         """
-        self.check_no_gap()
+        self.check_history_reaches_log()
         if offset < self.history.end_offset and commit_end < self.history.manifest.end:
             return False  # After a restart, a replica has yet to learn the commit.
-        return offset >= self.last_order.required_below or self.has_required_compaction
+        return offset >= self.last_cleaning_order.required_below or self.has_required_compaction
 
-    def check_no_gap(self) -> None:
+    def check_history_reaches_log(self) -> None:
         """Report damage and raise LogCorrupt if records are missing between history and Raft log."""
-        order = self.last_order
+        order = self.last_cleaning_order
         history = self.history
         raft_start = self.creation.offset_at(self._start.requested_start.end)
-        if order.defines_start and max(order.needed_on_disk_from, history.end_offset) < raft_start:
+        if (
+            order.defines_partition_start
+            and max(order.needed_on_disk_from, history.end_offset) < raft_start
+        ):
             group_id = self.creation.group_id
             directory = self.segments.directory
             detail = f"has no records from offset {history.end_offset} to {raft_start}"
@@ -154,13 +159,15 @@ class StoredRecords:
         has_older_files = history.has_unlisted_files or self.segments.segments[0].base < position
         return is_rewritten and not has_older_files and not self._start.is_moving
 
-    async def extents(self, policy: RetentionPolicy, now_ms: int) -> list[SegmentExtent]:
+    async def extents_for_retention(
+        self, policy: RetentionPolicy, now_ms: int
+    ) -> list[SegmentExtent]:
         """Return the end, size and age of each local file, so that retention can choose what to delete.
 
         Files whose records are in the object store are left out. The ends are log positions. See
-        `SegmentLog.extents`.
+        `SegmentLog.extents_for_retention`.
         """
-        if not (raw := await self.segments.extents(policy, now_ms)):
+        if not (raw := await self.segments.extents_for_retention(policy, now_ms)):
             return []
         manifest = self.history.manifest
         position = self.creation.first_position
@@ -171,7 +178,7 @@ class StoredRecords:
             for file in manifest.files
         ]
         closed = [*cleaned, *(each for each in raw[:-1] if each.end > manifest.end)]
-        if not (moved := self.last_order.tier_end):
+        if not (moved := self.last_cleaning_order.tier_end):
             return [*closed, raw[-1]]
         ends = [self.creation.offset_at(Position(each.end)) for each in closed]
         first, *others = *closed[bisect_right(ends, moved) :], raw[-1]
@@ -215,7 +222,7 @@ class StoredRecords:
         if self.orders and offset < self.remote_end:
             return self.tier_reader.read_nowait(offset, max_bytes)
         if offset < self.history.end_offset:
-            self._check_retained(offset)
+            self._check_offset_retained(offset)
             file = self.history.file_of(offset)
             return file.log.read_nowait(Position(offset), Position(file.info.end), max_bytes)
         frames = self.segments.read_nowait(self._position_of(offset, end), end, max_bytes)
@@ -258,7 +265,7 @@ class StoredRecords:
             except OffsetOutOfRange:
                 if offset >= history.end_offset:  # Otherwise it has just moved to the history.
                     raise
-        self._check_retained(offset)
+        self._check_offset_retained(offset)
         with history.pin_files(file := history.file_of(offset)):
             return await file.read(offset, max_bytes)
 
@@ -267,8 +274,8 @@ class StoredRecords:
 
         Control entries that take no offset are dropped, and aborted batches lose their records.
         """
-        frames = drop_offsetless_frames(frames, self.creation.slot_bits)
-        return frames if transactions is None else transactions.hide_aborted(frames)
+        frames = drop_frames_without_offsets(frames, self.creation.slot_bits)
+        return frames if transactions is None else transactions.hide_aborted_records(frames)
 
     async def find_first_record(
         self, offset: Offset, end: Position, timestamp_ms: int | None = None
@@ -287,7 +294,7 @@ class StoredRecords:
                 offset = remote_end
                 continue
             try:
-                found = await self._find_local(offset, end, timestamp_ms)
+                found = await self._find_first_local_record(offset, end, timestamp_ms)
             except OffsetOutOfRange:
                 if offset >= self.remote_end:
                     raise
@@ -295,7 +302,7 @@ class StoredRecords:
                 if offset >= self.remote_end:  # Otherwise the search may have missed what moved.
                     return found
 
-    async def _find_local(
+    async def _find_first_local_record(
         self, offset: Offset, end: Position, timestamp_ms: int | None
     ) -> tuple[Offset, int] | None:
         history = self.history
@@ -305,10 +312,12 @@ class StoredRecords:
                 for file in files:
                     start = Position(offset)
                     file_end = Position(file.info.end)
-                    if found := await _find_in_log(file.log, start, file_end, timestamp_ms):
+                    if found := await _find_first_record_in_log(
+                        file.log, start, file_end, timestamp_ms
+                    ):
                         return found
             start = self._position_of(max(offset, cleaned_end), end)
-            found = await _find_in_log(self.segments, start, end, timestamp_ms)
+            found = await _find_first_record_in_log(self.segments, start, end, timestamp_ms)
             if history.end_offset == cleaned_end:
                 return found
 
@@ -320,7 +329,7 @@ class StoredRecords:
         creation = self.creation
         return end if offset == creation.offset_at(end) else creation.last_position(offset)
 
-    def _check_retained(self, offset: Offset) -> None:
+    def _check_offset_retained(self, offset: Offset) -> None:
         history = self.history
         first = history.files[0].info.base if history.files else history.end_offset
         if offset < first:
@@ -333,16 +342,16 @@ class StoredRecords:
 
         See `replication.log.ReplicaLog.copy_history`.
         """
-        if not self.last_order.defines_start:
+        if not self.last_cleaning_order.defines_partition_start:
             return None
-        self.check_no_gap()
+        self.check_history_reaches_log()
         # Without the order that led to the history, the receiver would not know that it has one.
         start = self.segments.position_at(self.cleaned_end)
         cleaned = self.history.manifest.end
         ordered = next(each.position for each in self.orders if each.rewrite_below >= cleaned)
         end_min = max(start.end, Position(ordered + 1)) if cleaned else start.end
         local_start = Offset(0)
-        if (moved := self._order_of_local_start()) is not None:
+        if (moved := self._order_that_tiered_old_files()) is not None:
             local_start = self.local_start
             end_min = max(end_min, Position(moved.position + 1))
         copy = OutgoingHistory(self.history, start, end_min, local_start)
@@ -357,7 +366,7 @@ class StoredRecords:
         copy.log_state = frozen.serialize()
         return copy
 
-    def _order_of_local_start(self) -> CleaningOrder | None:
+    def _order_that_tiered_old_files(self) -> CleaningOrder | None:
         """Return the order that moved the records below `local_start` to the object store, if any."""
         tiered = [each for each in self.orders if each.tier]
         start = self.local_start
@@ -366,7 +375,7 @@ class StoredRecords:
         return next((each for each in tiered if each.needed_on_disk_from >= start), None)
 
 
-async def _find_in_log(
+async def _find_first_record_in_log(
     log: SegmentLog, start: Position, end: Position, timestamp_ms: int | None
 ) -> tuple[Offset, int] | None:
     if timestamp_ms is None:

@@ -10,7 +10,7 @@ to them may be journalled, and the truncation must not wait for a disk write eit
 
 Invariants:
 - A group's frames are enqueued in the order in which `submit` was called.
-- `durable_index` is the index of a write below which everything is durable.
+- `durable_write_index` is the index of a write below which everything is durable.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ from streamlog.storage.storage_codec import (
     MembershipsAt,
     encode_log_starts,
     encode_memberships,
-    log_starts_of,
+    log_start_moves_in,
 )
 from streamlog.storage.v1 import storage_pb2
 from streamlog.storage.v1.storage_mapping import log_position_to_proto
@@ -137,7 +137,7 @@ def build_reference_frame(group_id: GroupId, direct: DirectAppend) -> PendingFra
         memberships=encode_memberships(
             [(e.base, e.membership) for e in direct.entries if e.membership is not None]
         ),
-        log_starts=encode_log_starts(log_starts_of(direct.entries)),
+        log_starts=encode_log_starts(log_start_moves_in(direct.entries)),
     )
     return PendingFrame(FrameKind.REFERENCE, group_id, (message.SerializeToString(),))
 
@@ -159,17 +159,17 @@ class WriteQueue:
         self._waiting_writes: list[GroupWrite] = []
         self._durability_waiters: list[tuple[int, asyncio.Future[None]]] = []
         self._failure: StorageFailed | None = None
-        self._last_enqueued: GroupWrite | None = None
-        self._skipped_writes: list[tuple[GroupWrite | None, GroupWrite]] = []
-        self.last_index = 0
-        self.durable_index = 0
+        self._last_enqueued_write: GroupWrite | None = None
+        self._truncated_writes: list[tuple[GroupWrite | None, GroupWrite]] = []
+        self.last_write_index = 0
+        self.durable_write_index = 0
 
     def submit(self, write: GroupWrite) -> None:
         """Queue a write. Raises StorageFailed."""
         if self._failure is not None:
             raise self._failure
-        self.last_index += 1
-        write.index = self.last_index
+        self.last_write_index += 1
+        write.index = self.last_write_index
         if self._waiting_writes or write.direct is not None:
             self._waiting_writes.append(write)
         else:
@@ -230,7 +230,7 @@ class WriteQueue:
         """Wait until the write with this index is durable. Raises StorageFailed."""
         if self._failure is not None:
             raise self._failure
-        if self.durable_index >= index:
+        if self.durable_write_index >= index:
             return
         done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._durability_waiters.append((index, done))
@@ -253,12 +253,12 @@ class WriteQueue:
             else:
                 # A truncation removed the whole append. It takes the LSN of the previous write,
                 # and its completion is reported together with that of the truncation.
-                self._skipped_writes.append((self._last_enqueued, write))
+                self._truncated_writes.append((self._last_enqueued_write, write))
 
     def _enqueue_in_journal(self, write: GroupWrite) -> None:
         if not write.frames:
             raise_violation("a write has frames", index=write.index)
-        self._last_enqueued = write
+        self._last_enqueued_write = write
         write.frames[-1].on_durable = partial(self._on_write_durable, write)
         for frame in write.frames:
             self._journal.enqueue(frame)
@@ -266,10 +266,10 @@ class WriteQueue:
     def _on_write_durable(self, write: GroupWrite, last_frame: PendingFrame) -> None:
         write.lsn = last_frame.lsn
         write.frames = ()  # The log keeps its last write, so release the bytes.
-        self.durable_index = write.index
-        for before, skipped in self._skipped_writes:
+        self.durable_write_index = write.index
+        for before, skipped in self._truncated_writes:
             skipped.lsn = before.lsn if before is not None else 0
-        self._skipped_writes.clear()
+        self._truncated_writes.clear()
         if write.on_durable is not None:
             write.on_durable()
             write.on_durable = None

@@ -36,7 +36,7 @@ from streamlog.storage.history.history_file import (
     HistoryFileWriter,
     directory_name,
 )
-from streamlog.storage.log_file import read_log_file, write_log_file
+from streamlog.storage.log_file import read_file_with_log_identity, write_file_with_log_identity
 from streamlog.storage.sealed_file import DamagedFile, UnknownVersion
 from streamlog.storage.segments.segment_logs import (
     SegmentLogFactory,
@@ -141,12 +141,12 @@ class ReplicaHistory:
         self.end_offset = Offset(0)
         """The offset below which records are read from the history."""
         self.first_tombstone: Offset | None = None
-        self.outgoing_copies = 0
+        self.outgoing_install_count = 0
         """The number of snapshot installs that are sending this history."""
         self.closed = False
         self._unlisted_files: dict[str, HistoryFile | None] = {}
         """The paths to remove, each with its file if a reader may still use it."""
-        self._last_serial = 0
+        self._last_file_serial = 0
         self._lock = asyncio.Lock()
 
     async def open(self, log_end: Position) -> None:
@@ -165,8 +165,10 @@ class ReplicaHistory:
                 HistoryFile(self._file_directory(info.serial), info) for info in manifest.files
             ]
             self._use_manifest(manifest, files)
-        self._last_serial = max((int(name) for name in names if name.isdecimal()), default=0)
-        self._last_serial = max([self._last_serial, *(info.serial for info in self.manifest.files)])
+        self._last_file_serial = max((int(name) for name in names if name.isdecimal()), default=0)
+        self._last_file_serial = max(
+            [self._last_file_serial, *(info.serial for info in self.manifest.files)]
+        )
         listed = {file.directory.path for file in self.files}
         paths = (f"{self.path}/{name}" for name in names if name.isdecimal())
         self._unlisted_files = {path: None for path in paths if path not in listed}
@@ -178,8 +180,8 @@ class ReplicaHistory:
             for file in (*self.files, *self._unlisted_files.values()):
                 if file is not None:
                     await file.log.close()
-            if self._last_serial:
-                await self._logs.resources.files.forget_directory(self.path)
+            if self._last_file_serial:
+                await self._logs.resources.files.evict_directory(self.path)
 
     # Reading.
 
@@ -230,12 +232,15 @@ class ReplicaHistory:
     def new_file(self, base: Offset, created_at_ms: int) -> HistoryFileWriter:
         """Begin a new history file, and return its writer.
 
-        Unless a `commit` lists the file first, `remove_unlisted` removes it. The writer's methods must be
+        Unless a `commit` lists the file first, `remove_unlisted_files` removes it. The writer's methods must be
         called within `locked_for_change`.
         """
-        self._last_serial += 1
+        self._last_file_serial += 1
         writer = HistoryFileWriter(
-            self._file_directory(self._last_serial), self._last_serial, base, created_at_ms
+            self._file_directory(self._last_file_serial),
+            self._last_file_serial,
+            base,
+            created_at_ms,
         )
         self._unlisted_files[writer.directory.path] = None
         return writer
@@ -259,7 +264,7 @@ class ReplicaHistory:
                     self._unlisted_files[file.directory.path] = file
             self._use_manifest(manifest, files)
 
-    async def remove_unlisted(self) -> None:
+    async def remove_unlisted_files(self) -> None:
         """Durably remove the files that the manifest does not list, except those that are in use."""
         unused = [
             path
@@ -272,7 +277,7 @@ class ReplicaHistory:
             for path in unused:
                 if (file := self._unlisted_files[path]) is not None:
                     await file.log.close()
-                await self._logs.resources.files.forget_directory(path)
+                await self._logs.resources.files.evict_directory(path)
                 await self._logs.disk.remove_tree(path)
             await self._logs.disk.make_directory(self.path)
             await self._logs.disk.sync_directory(self.path)
@@ -303,14 +308,18 @@ class ReplicaHistory:
     async def _write_manifest(self, manifest: HistoryManifest) -> None:
         path = f"{self.path}/{MANIFEST}"
         identity = self._logs.identity(self.creation)
-        await write_log_file(self._logs.disk, path, MANIFEST_MAGIC, identity, manifest.encode())
+        await write_file_with_log_identity(
+            self._logs.disk, path, MANIFEST_MAGIC, identity, manifest.encode()
+        )
 
     async def _read_manifest(self) -> HistoryManifest | None:
         """Return the manifest on the disk, or None if it is missing or damaged."""
         path = f"{self.path}/{MANIFEST}"
         identity = self._logs.identity(self.creation)
         try:
-            content = await read_log_file(self._logs.disk, path, MANIFEST_MAGIC, identity)
+            content = await read_file_with_log_identity(
+                self._logs.disk, path, MANIFEST_MAGIC, identity
+            )
         except UnknownVersion as error:
             raise StorageFailed("reading a history", str(error)) from error
         except DamagedFile:

@@ -42,7 +42,7 @@ class OutgoingHistory:
         self._offset = history.files[0].info.base if history.files else Offset(0)
         self._file_pins = ExitStack()
         self._file_pins.enter_context(history.pin_files(*history.files))
-        history.outgoing_copies += 1
+        history.outgoing_install_count += 1
 
     @property
     def read_end(self) -> Position:
@@ -65,7 +65,7 @@ class OutgoingHistory:
             self._unsent_files.pop()
 
     def close(self) -> None:
-        self._history.outgoing_copies -= 1
+        self._history.outgoing_install_count -= 1
         self._file_pins.close()
 
 
@@ -117,7 +117,7 @@ class IncomingHistory:
         except CorruptFrame as error:
             raise self._mismatch_error(error.detail) from error
 
-    def is_covered_by_orders(self, orders: Sequence[CleaningOrder]) -> bool:
+    def matches_cleaning_orders(self, orders: Sequence[CleaningOrder]) -> bool:
         """Return whether the received log has the cleaning orders that produced the received history.
 
         The orders must cover everything that the sender has rewritten or moved to the object store.

@@ -25,7 +25,7 @@ from streamlog.model.batch import (
     read_header,
 )
 from streamlog.model.record_set import (
-    encode_serialized,
+    compress_serialized_records,
     new_compressor,
 )
 from streamlog.storage.history import sieve
@@ -89,18 +89,18 @@ class Rewriter:
         With level 0, records that were not compressed stay uncompressed.
         """
         self._rules = rules
-        self._identity = identity
+        self._segment_identity = identity
         self._compression_level = level
         self._compressor = new_compressor(max(level, 1))
-        self._decompress = sieve.new_decompress()
-        self._base = base
+        self._decompress = sieve.new_decompress_callback()
+        self._next_base_offset = base
         """The offset at which the next frame begins."""
         self._term = 0
-        self._merged: _MergedBatch | None = None
+        self._merged_batch: _MergedBatch | None = None
         self._frames: list[bytes] = []
         self.end = base
         """The offset after the last frame that was fed."""
-        self.removed_count = 0
+        self.removed_record_count = 0
         """The number of records that did not survive."""
         self.first_tombstone: Offset | None = None
 
@@ -110,7 +110,7 @@ class Rewriter:
         One call handles about BYTES_PER_CALL uncompressed bytes, and advances `self.end` past them. The
         first batch must hold the offset `self.end`. Raises MalformedPayload.
         """
-        if self._feed_compiled(frames):
+        if self._feed_with_c_extension(frames):
             return self._take_frames()
         for header, payload in sieve.first_batches(frames):
             base = header.base_offset
@@ -118,12 +118,16 @@ class Rewriter:
             kept = [
                 r for r in sieve.checked_records(header, payload) if keeps(r, base + r.offset_delta)
             ]
-            self.removed_count += 0 if header.control else header.record_count - len(kept)
+            self.removed_record_count += 0 if header.control else header.record_count - len(kept)
             if self.first_tombstone is None:
                 deletes = (r for r in kept if r.HasField("key") and not r.HasField("value"))
                 self.first_tombstone = next((Offset(base + r.offset_delta) for r in deletes), None)
-            if len(kept) == header.record_count and base >= self._base and _is_large(header):
-                self._complete_frames(Offset(base), header.term)
+            if (
+                len(kept) == header.record_count
+                and base >= self._next_base_offset
+                and _is_too_large_to_merge(header)
+            ):
+                self._emit_frames_up_to(Offset(base), header.term)
                 self._copy_batch(header, payload)
             else:
                 for record in kept:
@@ -133,7 +137,7 @@ class Rewriter:
 
     def finish(self) -> bytes:
         """Return the remaining output frames, which cover the offsets up to `self.end`."""
-        self._complete_frames(self.end, self._term)
+        self._emit_frames_up_to(self.end, self._term)
         return self._take_frames()
 
     def _take_frames(self) -> bytes:
@@ -141,12 +145,12 @@ class Rewriter:
         self._frames = []
         return b"".join(frames)
 
-    def _feed_compiled(self, frames: bytes) -> bool:
+    def _feed_with_c_extension(self, frames: bytes) -> bool:
         """Do the work of `feed` in the C extension. Return False if Python must do it instead."""
         if not (codec := compiled_sieve.codec):
             return False
         building = (0, 0, 0, 0, False)
-        if merged := self._merged:
+        if merged := self._merged_batch:
             first_header = merged.first_header
             building = (
                 merged.count,
@@ -155,7 +159,7 @@ class Rewriter:
                 first_header.first_timestamp_ms,
                 first_header.has_append_time,
             )
-        bounds = (MERGED_BYTES, BATCH_OFFSETS_MAX, self._base, self._term)
+        bounds = (MERGED_BYTES, BATCH_OFFSETS_MAX, self._next_base_offset, self._term)
         result = codec.rewrite(
             frames, self._decompress, sieve.BYTES_PER_CALL, self._rules.compiled, bounds, building
         )
@@ -166,13 +170,13 @@ class Rewriter:
             header = read_header(frames, at)
             self._term = term
             if closes:
-                self._complete_frames(Offset(offset), header.term)
+                self._emit_frames_up_to(Offset(offset), header.term)
             if survivors[0]:
-                self._merged = self._merged or _MergedBatch(header)
-                self._merged.add(*survivors)
+                self._merged_batch = self._merged_batch or _MergedBatch(header)
+                self._merged_batch.add(*survivors)
             else:
                 self._copy_batch(header, header.payload(frames, at))
-        self.removed_count += removed
+        self.removed_record_count += removed
         if self.first_tombstone is None and tombstone is not None:
             self.first_tombstone = Offset(tombstone)
         self.end = Offset(end)
@@ -181,14 +185,14 @@ class Rewriter:
 
     def _copy_batch(self, header: BatchHeader, payload: bytes) -> None:
         self._frames.append(_frame_without_slot(header, payload))
-        self._base = Offset(header.end_offset)
+        self._next_base_offset = Offset(header.end_offset)
 
     def _merge_record(self, header: BatchHeader, record: Record) -> None:
         offset = Offset(header.base_offset + record.offset_delta)
         time_ms = header.first_timestamp_ms + record.timestamp_delta_ms
         record.offset_delta = record.timestamp_delta_ms = 0
-        merged = self._merged
-        if offset - self._base >= BATCH_OFFSETS_MAX or (
+        merged = self._merged_batch
+        if offset - self._next_base_offset >= BATCH_OFFSETS_MAX or (
             merged is not None
             and (
                 not merged.may_merge(header)
@@ -196,10 +200,10 @@ class Rewriter:
                 or merged.size_bytes + record.ByteSize() > MERGED_BYTES
             )
         ):
-            self._complete_frames(offset, header.term)
-        merged = self._merged = self._merged or _MergedBatch(header)
+            self._emit_frames_up_to(offset, header.term)
+        merged = self._merged_batch = self._merged_batch or _MergedBatch(header)
         delta_ms = time_ms - merged.first_header.first_timestamp_ms
-        record.offset_delta = offset - self._base
+        record.offset_delta = offset - self._next_base_offset
         record.timestamp_delta_ms = max(-_DELTA_MS_MAX, min(delta_ms, _DELTA_MS_MAX))
         merged.add(
             RecordSet(records=[record]).SerializeToString(),
@@ -210,24 +214,24 @@ class Rewriter:
         )
         self._term = header.term
 
-    def _complete_frames(self, end: Offset, term: int) -> None:
+    def _emit_frames_up_to(self, end: Offset, term: int) -> None:
         """Output the collected records as one batch, and then empty batches if needed to reach `end`."""
-        while self._base < end:
-            span = min(end - self._base, BATCH_OFFSETS_MAX)
+        while self._next_base_offset < end:
+            span = min(end - self._next_base_offset, BATCH_OFFSETS_MAX)
             self._frames.append(
-                self._draft_merged_batch(span).frame(self._base, self._term or term)
+                self._draft_merged_batch(span).frame(self._next_base_offset, self._term or term)
             )
-            self._base = Offset(self._base + span)
-            self._merged = None
+            self._next_base_offset = Offset(self._next_base_offset + span)
+            self._merged_batch = None
 
     def _draft_merged_batch(self, span: int) -> BatchDraft:
-        merged = self._merged
+        merged = self._merged_batch
         compresses = merged is not None and (self._compression_level > 0 or merged.was_compressed)
         plain = b"".join(merged.parts) if merged else b""
-        encoded = encode_serialized(plain, self._compressor if compresses else None)
+        encoded = compress_serialized_records(plain, self._compressor if compresses else None)
         draft = BatchDraft(
-            topic_id=self._identity.topic_id,
-            partition=self._identity.partition,
+            topic_id=self._segment_identity.topic_id,
+            partition=self._segment_identity.partition,
             format_and_flags=format_.FORMAT_VERSION | encoded.codec << format_.CODEC_SHIFT,
             last_offset_delta=span - 1,
             record_count=merged.count if merged else 0,
@@ -247,7 +251,7 @@ class Rewriter:
         return draft
 
 
-def _is_large(header: BatchHeader) -> bool:
+def _is_too_large_to_merge(header: BatchHeader) -> bool:
     """Return whether the batch is so large that merging it with other batches would gain little."""
     return (
         2 * header.uncompressed_bytes >= MERGED_BYTES

@@ -52,7 +52,7 @@ def first_batches(frames: bytes) -> Iterator[tuple[BatchHeader, bytes]]:
             return
 
 
-def cost_bytes(frames: bytes) -> int:
+def cleaning_cost_bytes(frames: bytes) -> int:
     """Return how many bytes the processing of these frames counts against the cleaner's rate limit.
 
     The cost is the uncompressed size of the batches that `first_batches` yields, because CPU time
@@ -80,7 +80,7 @@ def checked_records(header: BatchHeader, payload: bytes) -> list[Record]:
     return records
 
 
-def new_decompress() -> Decompress:
+def new_decompress_callback() -> Decompress:
     """Return a callback with which the C extension decompresses a batch. It is not thread-safe."""
     decompressor = new_decompressor()
 
@@ -129,9 +129,9 @@ class KeyMap:
         """
         self._start = start
         self._end = end
-        self._secret = secret
+        self._hash_secret = secret
         self._codec = compiled_sieve.codec
-        self._decompress = new_decompress()
+        self._decompress = new_decompress_callback()
         self._capacity = memory_bytes // MEMORY_PER_KEY_BYTES
         if self._codec:
             self._capacity = int(memory_bytes // self._codec.SLOT_BYTES * LOAD_FACTOR_MAX)
@@ -173,17 +173,17 @@ class KeyMap:
             offset = Offset(header.end_offset)
         return offset
 
-    def supersedes(self, key: bytes, offset: int) -> bool:
+    def has_newer_record(self, key: bytes, offset: int) -> bool:
         """Return whether the key has a record above this offset."""
         return self.table.end_of(key) > offset + 1
 
     def _new_table(self, keys: int) -> KeyTable:
         if self._codec is None:
-            return _DigestTable(self._secret)
+            return _DigestTable(self._hash_secret)
         # The range has at most one key per offset. A half-empty table is the fastest.
         slots = min(int(keys / LOAD_FACTOR_MAX), 2 * (self._end - self._start))
         self.table_bytes = slots * self._codec.SLOT_BYTES
-        return self._codec.KeyTable(slots + 1, self._secret)
+        return self._codec.KeyTable(slots + 1, self._hash_secret)
 
 
 @dataclass(frozen=True)
@@ -214,7 +214,7 @@ class Rules:
         if offset < self.tombstones_below and not record.HasField("value"):
             return False
         key = record.key
-        if self.keys is not None and self.keys.supersedes(key, offset):
+        if self.keys is not None and self.keys.has_newer_record(key, offset):
             return False
         return not any(offset < below and erasure.covers(key) for below, erasure in self.erasures)
 
@@ -224,7 +224,9 @@ class Rules:
         One call examines about BYTES_PER_CALL uncompressed bytes. Raises MalformedPayload.
         """
         if (codec := compiled_sieve.codec) and (
-            counted := codec.count_removed(frames, new_decompress(), BYTES_PER_CALL, self.compiled)
+            counted := codec.count_removed(
+                frames, new_decompress_callback(), BYTES_PER_CALL, self.compiled
+            )
         ):
             return None if counted[0] else Offset(counted[1])
         end = None

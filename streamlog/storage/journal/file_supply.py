@@ -71,22 +71,22 @@ class JournalFileSupply:
         self._file_bytes = file_bytes
         self._files_max = files_max
         self._on_failed = on_failed
-        self._may_grow = may_grow
-        self._is_filling = is_filling
+        self._may_add_file = may_grow
+        self._needs_next_file_soon = is_filling
         self._live_files: list[_LiveFile] = []
         self._free_files: list[int] = []
         self._written_files: dict[int, None] = {}
         """The files that may hold frames, from their present use or an earlier one."""
-        self._stale_files: dict[int, None] = {}
-        self._zero_below = 0
+        self._files_to_zero: dict[int, None] = {}
+        self._zero_below_sequence = 0
         self._next_sequence = 1
-        self._spare: OpenJournalFile | None = None
+        self._spare_file: OpenJournalFile | None = None
         self._prepare_task: asyncio.Task[None] | None = None
         self._spare_ready_or_failed = asyncio.Event()
         self._running = False
         self._is_flush_waiting = False
         self._failure: Exception | None = None
-        self.stalls = 0
+        self.flush_stall_count = 0
         """How often a flush waited for a file."""
 
     async def open(
@@ -115,7 +115,7 @@ class JournalFileSupply:
                 if error.errno not in NO_SPACE_ERRNOS:
                     raise
                 await asyncio.sleep(SPACE_RETRY_PAUSE_S)  # The node cannot start without this file.
-        self._make_live(first.sequence, next_lsn)
+        self._add_live_file(first.sequence, next_lsn)
         return first
 
     def start(self) -> None:
@@ -125,19 +125,19 @@ class JournalFileSupply:
 
     async def next_file(self, next_lsn: int) -> OpenJournalFile:
         """Return the file for the frames from `next_lsn` on, once it is ready. Raises OSError."""
-        if self._spare is None:
-            self.stalls += 1
+        if self._spare_file is None:
+            self.flush_stall_count += 1
             self._is_flush_waiting = True
-        while self._spare is None:
+        while self._spare_file is None:
             if self._failure is not None:
                 raise self._failure
             self._spare_ready_or_failed.clear()
             self._start_work_if_needed()
             await self._spare_ready_or_failed.wait()
         self._is_flush_waiting = False
-        following = self._spare
-        self._spare = None
-        self._make_live(following.sequence, next_lsn)
+        following = self._spare_file
+        self._spare_file = None
+        self._add_live_file(following.sequence, next_lsn)
         self._start_work_if_needed()
         return following
 
@@ -146,17 +146,17 @@ class JournalFileSupply:
         self._running = False
         if self._prepare_task is not None:
             await asyncio.wait([self._prepare_task])
-        if self._spare is not None:
-            await self._spare.file.close()
-            self._spare = None
+        if self._spare_file is not None:
+            await self._spare_file.file.close()
+            self._spare_file = None
 
     @property
-    def live_count(self) -> int:
+    def live_file_count(self) -> int:
         """The number of journal files that are in use, because no checkpoint has released them yet."""
         return len(self._live_files)
 
     @property
-    def unused_count(self) -> int:
+    def available_file_count(self) -> int:
         """How many more files the journal can fill before a checkpoint must release one."""
         return max(0, self._files_max - len(self._live_files))
 
@@ -194,57 +194,62 @@ class JournalFileSupply:
         return self._live_files[-1].sequence
 
     @property
-    def newest_stale(self) -> int | None:
+    def newest_file_to_zero(self) -> int | None:
         """The highest sequence number among the files that a purge has yet to zero, or None."""
-        return max(self._stale_files, default=None)
+        return max(self._files_to_zero, default=None)
 
     @property
-    def can_switch_early(self) -> bool:
+    def can_switch_file_early(self) -> bool:
         """Whether the journal can move on to its next file now, and still have room for one more file."""
-        return self._spare is not None and self.unused_count >= 2
+        return self._spare_file is not None and self.available_file_count >= 2
 
-    def mark_stale(self) -> None:
+    def mark_files_for_zeroing(self) -> None:
         """Mark every journal file that may hold frames as stale, which means that it must be zeroed."""
-        self._stale_files = dict(self._written_files)
+        self._files_to_zero = dict(self._written_files)
 
-    def zero_below(self, sequence: int) -> None:
+    def zero_files_below(self, sequence: int) -> None:
         """Overwrite the files below `sequence` with zeros in the background, if a purge has marked them.
 
         No checkpoint may need these files any more.
         """
-        self._zero_below = sequence
+        self._zero_below_sequence = sequence
         self._start_work_if_needed()
 
     # Private helpers.
 
-    def _make_live(self, sequence: int, first_lsn: int) -> None:
+    def _add_live_file(self, sequence: int, first_lsn: int) -> None:
         self._live_files.append(_LiveFile(sequence, first_lsn))
         self._written_files[sequence] = None
 
     def _mark_empty(self, sequence: int) -> None:
         self._written_files.pop(sequence, None)
-        self._stale_files.pop(sequence, None)
+        self._files_to_zero.pop(sequence, None)
 
     @property
-    def _next_to_zero(self) -> int | None:
+    def _next_file_to_zero(self) -> int | None:
         return next(
-            (s for s in self._free_files if s < self._zero_below and s in self._stale_files), None
+            (
+                s
+                for s in self._free_files
+                if s < self._zero_below_sequence and s in self._files_to_zero
+            ),
+            None,
         )
 
     @property
-    def _surplus_count(self) -> int:
+    def _surplus_file_count(self) -> int:
         """The number of released files that exceed `files_max`, and are removed, not recycled."""
-        others = len(self._live_files) + (self._spare is not None)
+        others = len(self._live_files) + (self._spare_file is not None)
         return min(len(self._free_files), others + len(self._free_files) - self._files_max)
 
     @property
     def _needs_spare(self) -> bool:
-        if self._spare is not None:
+        if self._spare_file is not None:
             return False
         return (
             bool(self._free_files)
             or self._is_flush_waiting
-            or (self.unused_count > 0 and self._may_grow())
+            or (self.available_file_count > 0 and self._may_add_file())
         )
 
     def _start_work_if_needed(self) -> None:
@@ -253,7 +258,7 @@ class JournalFileSupply:
             return
         if self._prepare_task is not None and not self._prepare_task.done():
             return
-        if self._surplus_count > 0 or self._needs_spare or self._next_to_zero is not None:
+        if self._surplus_file_count > 0 or self._needs_spare or self._next_file_to_zero is not None:
             self._prepare_task = start_background(self._work_until_idle(), "journal next file")
 
     async def _work_until_idle(self) -> None:
@@ -269,14 +274,14 @@ class JournalFileSupply:
 
     async def _do_next_step(self) -> bool:
         """Remove, prepare or zero one journal file, whichever is most urgent. Return False if idle."""
-        if self._surplus_count > 0:
+        if self._surplus_file_count > 0:
             await self._remove_file(self._free_files[0])
-        elif self._needs_spare and self._free_files and self._free_files[0] in self._stale_files:
+        elif self._needs_spare and self._free_files and self._free_files[0] in self._files_to_zero:
             await self._zero_file(self._free_files[0])
         elif self._needs_spare:
-            self._spare = await self._create_or_recycle_file()
+            self._spare_file = await self._create_or_recycle_file()
             self._spare_ready_or_failed.set()
-        elif (sequence := self._next_to_zero) is not None:
+        elif (sequence := self._next_file_to_zero) is not None:
             await self._zero_file(sequence)
         else:
             return False
@@ -289,16 +294,16 @@ class JournalFileSupply:
         every journal flush waits behind them.
         """
         if (
-            self._stale_files
+            self._files_to_zero
             and self._running
             and not self._is_flush_waiting
-            and not self._is_filling()
+            and not self._needs_next_file_soon()
         ):
             await file.sync()
             await asyncio.sleep(PURGE_PAUSE_S)
 
     async def _remove_file(self, sequence: int) -> None:
-        await self._disk.remove(journal_file.path_of(sequence))
+        await self._disk.remove(journal_file.journal_file_path(sequence))
         self._free_files.remove(sequence)
         self._mark_empty(sequence)
 
@@ -320,7 +325,7 @@ class JournalFileSupply:
             old = self._free_files[0]
             made = await journal_file.recycle(disk, journal_id, old, sequence, self._file_bytes)
             self._free_files.remove(old)
-            for marked in (self._written_files, self._stale_files):
+            for marked in (self._written_files, self._files_to_zero):
                 if old in marked:
                     marked[sequence] = marked.pop(old)
         else:

@@ -154,17 +154,17 @@ def decode_frame(
     return header, data[at + FRAME_HEADER_BYTES : stop]
 
 
-def may_be_mark(data: bytes) -> bool:
+def looks_like_mark_frame(data: bytes) -> bool:
     """Return whether `data` seems to begin with a MARK frame, judging only by its kind byte."""
     return len(data) > _KIND_BYTE_INDEX and data[_KIND_BYTE_INDEX] == FrameKind.MARK
 
 
-def encode_mark(mark: FlushMark) -> bytes:
+def encode_flush_mark(mark: FlushMark) -> bytes:
     """Encode the content of a MARK frame."""
     return _MARK.pack(mark.durable_lsn, mark.flush_bytes, mark.frame_count)
 
 
-def decode_mark(content: bytes) -> FlushMark | None:
+def decode_flush_mark(content: bytes) -> FlushMark | None:
     """Decode the content of a MARK frame. Return None if it has the wrong size."""
     if len(content) != _MARK.size:
         return None

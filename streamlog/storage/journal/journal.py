@@ -39,8 +39,8 @@ from streamlog.storage.journal.frame import (
     FlushMark,
     FrameKind,
     checksum_salt,
+    encode_flush_mark,
     encode_frame,
-    encode_mark,
     round_up_to_blocks,
 )
 from streamlog.storage.journal.journal_file import OpenJournalFile
@@ -132,7 +132,7 @@ class Journal:
         self._pending_bytes = 0
         self._last_lsn = 0
         self._durable_lsn = 0
-        self._marked_lsn = 0
+        self._durable_lsn_in_last_mark = 0
         self._previous_crc = 0
         self._file_supply = JournalFileSupply(
             disk,
@@ -148,8 +148,8 @@ class Journal:
         )
         self._current_file: _CurrentFile | None = None
         self._flusher_wakeup = Wakeup()
-        self._mark_due = False
-        self._switch_due = False
+        self._is_mark_frame_due = False
+        self._is_file_switch_due = False
         self._idle_timer: asyncio.TimerHandle | None = None
         self._flusher: asyncio.Task[None] | None = None
         self._stopping = False
@@ -172,10 +172,10 @@ class Journal:
         file below `released_below` may be recycled as the new file. The other old files stay unchanged
         until `release_below` releases them. Nothing is flushed before `start`. Raises OSError.
         """
-        self._last_lsn = self._durable_lsn = self._marked_lsn = next_lsn - 1
+        self._last_lsn = self._durable_lsn = self._durable_lsn_in_last_mark = next_lsn - 1
         self._previous_crc = previous_crc32c
         first = await self._file_supply.open(old_sequences, released_below, next_lsn)
-        self._use_file(first)
+        self._set_current_file(first)
         return first.sequence
 
     def start(self) -> None:
@@ -219,14 +219,16 @@ class Journal:
         """How many more bytes the journal can take before a checkpoint must release one of its files."""
         current = self._current_file
         left = self._settings.file_bytes - current.write_position if current is not None else 0
-        return left + self._file_supply.unused_count * (self._settings.file_bytes - BLOCK_BYTES)
+        return left + self._file_supply.available_file_count * (
+            self._settings.file_bytes - BLOCK_BYTES
+        )
 
     @property
     def live_bytes(self) -> int:
         """The total size of the journal files that no checkpoint has released yet."""
         current = self._current_file
         last = current.write_position if current is not None else 0
-        return max(0, self._file_supply.live_count - 1) * self._settings.file_bytes + last
+        return max(0, self._file_supply.live_file_count - 1) * self._settings.file_bytes + last
 
     def enqueue(self, frame: PendingFrame) -> None:
         """Queue a frame for the next flush. Raises StorageFailed after a failure."""
@@ -261,7 +263,7 @@ class Journal:
         return self._file_supply
 
     @property
-    def last_pending(self) -> PendingFrame | None:
+    def last_pending_frame(self) -> PendingFrame | None:
         """The newest frame that is queued for a flush, or None."""
         return self._pending_frames[-1] if self._pending_frames else None
 
@@ -270,7 +272,7 @@ class Journal:
 
         If no frames are queued, that flush holds only a MARK frame.
         """
-        self._switch_due = self._mark_due = True
+        self._is_file_switch_due = self._is_mark_frame_due = True
         self._flusher_wakeup.notify()
 
     # Flushing.
@@ -278,20 +280,20 @@ class Journal:
     async def _run_flusher(self) -> None:
         try:
             while True:
-                if not self._pending_frames and not self._mark_due:
+                if not self._pending_frames and not self._is_mark_frame_due:
                     if self._stopping:
                         break
                     await self._flusher_wakeup.wait()
                     continue
                 await self._flush()
-            if self._marked_lsn < self._durable_lsn:
+            if self._durable_lsn_in_last_mark < self._durable_lsn:
                 await self._flush()
         except Exception as error:  # After a bug, too, it is unknown what reached the disk.
             self._fail(error)
 
     async def _flush(self) -> None:
         """Write and fsync a MARK frame, followed by as many pending frames as fit."""
-        self._mark_due = False
+        self._is_mark_frame_due = False
         if self._idle_timer is not None:
             self._idle_timer.cancel()
             self._idle_timer = None
@@ -310,7 +312,7 @@ class Journal:
                 frame.on_durable(frame)
         self._on_flushed()
         if frames:
-            self._schedule_idle_mark()
+            self._schedule_idle_mark_frame()
         else:
             counters.mark_only_flushes += 1
 
@@ -326,10 +328,10 @@ class Journal:
             frames.append(self._pending_frames.popleft())
             self._pending_bytes -= frame_bytes
             size += frame_bytes
-        mark = encode_mark(FlushMark(self._durable_lsn, size, len(frames)))
+        mark = encode_flush_mark(FlushMark(self._durable_lsn, size, len(frames)))
         buffers: list[bytes] = []
         self._encode_frame(current, FrameKind.MARK, 0, (mark,), buffers)
-        self._marked_lsn = self._durable_lsn
+        self._durable_lsn_in_last_mark = self._durable_lsn
         for frame in frames:
             frame.lsn = self._encode_frame(
                 current, frame.kind, frame.group_id, frame.content, buffers
@@ -359,7 +361,7 @@ class Journal:
         buffers.extend(content)
         return self._last_lsn
 
-    def _schedule_idle_mark(self) -> None:
+    def _schedule_idle_mark_frame(self) -> None:
         if not self._pending_frames:
             assert self._flusher is not None
             loop = self._flusher.get_loop()
@@ -369,7 +371,7 @@ class Journal:
 
     def _on_idle_timer(self) -> None:
         self._idle_timer = None
-        self._mark_due = True
+        self._is_mark_frame_due = True
         self._flusher_wakeup.notify()
 
     def _fail(self, error: Exception) -> None:
@@ -387,16 +389,19 @@ class Journal:
         needed = MARK_FRAME_BYTES + (
             self._pending_frames[0].total_bytes if self._pending_frames else 0
         )
-        if current.write_position + needed <= self._settings.file_bytes and not self._switch_due:
+        if (
+            current.write_position + needed <= self._settings.file_bytes
+            and not self._is_file_switch_due
+        ):
             return current
         following = await self._file_supply.next_file(self._last_lsn + 1)
-        self._switch_due = False
-        self.counters.stalls = self._file_supply.stalls
+        self._is_file_switch_due = False
+        self.counters.stalls = self._file_supply.flush_stall_count
         self.counters.file_switches += 1
         await current.open_file.file.close()
-        return self._use_file(following)
+        return self._set_current_file(following)
 
-    def _use_file(self, open_file: OpenJournalFile) -> _CurrentFile:
+    def _set_current_file(self, open_file: OpenJournalFile) -> _CurrentFile:
         self._current_file = _CurrentFile(
             open_file, checksum_salt(self._journal_id, open_file.sequence)
         )

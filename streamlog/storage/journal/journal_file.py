@@ -40,12 +40,12 @@ class OpenJournalFile:
     file: DiskFile
 
 
-def path_of(sequence: int) -> str:
+def journal_file_path(sequence: int) -> str:
     """Return the path of a journal file, relative to the data directory."""
     return f"{DIRECTORY}/{sequence:016x}{_SUFFIX}"
 
 
-def sequence_of(name: str) -> int | None:
+def parse_sequence_number(name: str) -> int | None:
     """Return the sequence number in a file name, or None if it is not a journal file's name."""
     stem = name.removesuffix(_SUFFIX)
     if stem == name or len(stem) != 16:
@@ -59,10 +59,10 @@ def sequence_of(name: str) -> int | None:
 async def list_sequences(disk: Disk) -> Sequence[int]:
     """Return the sequence numbers of all journal files in ascending order."""
     names = await disk.list_directory(DIRECTORY)
-    return sorted(s for s in map(sequence_of, names) if s is not None)
+    return sorted(s for s in map(parse_sequence_number, names) if s is not None)
 
 
-async def remove_unfinished(disk: Disk) -> None:
+async def remove_unfinished_files(disk: Disk) -> None:
     """Remove files whose zero-filling a crash interrupted; they never held a frame."""
     for name in await disk.list_directory(DIRECTORY):
         if name.endswith(_UNFINISHED_SUFFIX):
@@ -73,7 +73,7 @@ async def create(
     disk: Disk, journal_id: int, sequence: int, file_bytes: int, pace: ZeroingPacer
 ) -> OpenJournalFile:
     """Create a zero-filled file, which is durable on return. Raises OSError."""
-    path = path_of(sequence)
+    path = journal_file_path(sequence)
     unfinished = path + _UNFINISHED_SUFFIX
     file = await create_or_replace(disk, unfinished, journal=True)
     try:
@@ -100,8 +100,8 @@ async def recycle(
     disk: Disk, journal_id: int, old_sequence: int, sequence: int, file_bytes: int
 ) -> OpenJournalFile:
     """Reuse an old file under a new sequence number, which is durable on return. Raises OSError."""
-    old_path = path_of(old_sequence)
-    path = path_of(sequence)
+    old_path = journal_file_path(old_sequence)
+    path = journal_file_path(sequence)
     file = await disk.open(old_path, journal=True)
     try:
         size = await file.size()
@@ -122,7 +122,7 @@ async def fill_with_zeros(disk: Disk, sequence: int, pace: ZeroingPacer) -> None
 
     Parts that hold only zeros are not written again, so a file that was hardly used costs little.
     """
-    file = await disk.open(path_of(sequence), journal=True)
+    file = await disk.open(journal_file_path(sequence), journal=True)
     try:
         unsynced = 0
         for at in range(BLOCK_BYTES, await file.size(), len(_ZEROS)):
@@ -153,7 +153,7 @@ async def rewrite_durably(disk: Disk, sequence: int, position: int, data: bytes)
     the disk stay intact even if a crash interrupts this write, because they do not change. Raises
     OSError.
     """
-    file = await disk.open(path_of(sequence), journal=True)
+    file = await disk.open(journal_file_path(sequence), journal=True)
     try:
         await file.write_durable(position, [data])
     finally:

@@ -62,17 +62,17 @@ class JournalPurger:
         self._disk = disk
         self._journal = journal
         self._interval_s = interval_ms / 1000
-        self._checkpoint = checkpoint
+        self._take_checkpoint = checkpoint
         self._first_needed_file = first_needed_file
         self._disk_is_full = disk_is_full
         self._on_failed = on_failed
-        self._requested = asyncio.Event()
-        self._urgent = asyncio.Event()
+        self._purge_requested = asyncio.Event()
+        self._immediate_purge_requested = asyncio.Event()
         self._next_purge_done = asyncio.Event()
         """Set when the next purge to begin has ended, or has failed."""
         self._running_purge_done = asyncio.Event()
-        self._next_topics: dict[int | None, None] = {}
-        self._running_topics: dict[int | None, None] = {}
+        self._topics_of_next_purge: dict[int | None, None] = {}
+        self._topics_of_running_purge: dict[int | None, None] = {}
         self._step: str | None = None
         self._task: asyncio.Task[None] | None = None
         self._failure: StorageFailed | None = None
@@ -104,12 +104,12 @@ class JournalPurger:
 
         `topic_id` names the topic whose records must be removed, for `is_purge_pending`. None means any topic.
         """
-        self._next_topics[topic_id] = None
-        self._requested.set()
+        self._topics_of_next_purge[topic_id] = None
+        self._purge_requested.set()
 
     def is_purge_pending(self, topic_id: int) -> bool:
         """Return whether a purge that was requested for this topic has yet to end."""
-        owed = (self._next_topics, self._running_topics)
+        owed = (self._topics_of_next_purge, self._topics_of_running_purge)
         return any(topic_id in topics or None in topics for topics in owed)
 
     async def purge(self) -> None:
@@ -117,8 +117,8 @@ class JournalPurger:
 
         Raises StorageFailed.
         """
-        self._requested.set()
-        self._urgent.set()
+        self._purge_requested.set()
+        self._immediate_purge_requested.set()
         await self._next_purge_done.wait()
         if self._failure is not None:
             raise self._failure
@@ -134,18 +134,18 @@ class JournalPurger:
         loop = asyncio.get_running_loop()
         while True:
             due_s = loop.time() + self._interval_s
-            await self._requested.wait()
+            await self._purge_requested.wait()
             with suppress(TimeoutError):
                 async with asyncio.timeout_at(due_s):
-                    await self._urgent.wait()
-            self._requested.clear()
-            self._urgent.clear()
+                    await self._immediate_purge_requested.wait()
+            self._purge_requested.clear()
+            self._immediate_purge_requested.clear()
             self._running_purge_done = self._next_purge_done
             self._next_purge_done = asyncio.Event()
-            self._running_topics = self._next_topics
-            self._next_topics = {}
+            self._topics_of_running_purge = self._topics_of_next_purge
+            self._topics_of_next_purge = {}
             began_s = loop.time()
-            slow = loop.call_later(SLOW_PURGE_S, self._log_slow)
+            slow = loop.call_later(SLOW_PURGE_S, self._warn_of_slow_purge)
             try:
                 await self._purge_stale_files()
             except StorageFailed:
@@ -157,17 +157,17 @@ class JournalPurger:
                 slow.cancel()
                 self._step = None
             self.purge_count += 1
-            self._running_topics = {}
+            self._topics_of_running_purge = {}
             self._running_purge_done.set()
             _LOG.info("journal_purged", extra={"ms": round((loop.time() - began_s) * 1000)})
 
     async def _purge_stale_files(self) -> None:
         journal = self._journal
         files = self._journal.files
-        last = journal.last_pending
+        last = journal.last_pending_frame
         await self._wait_until("a flush of the journal", lambda: last is None or last.lsn != 0)
-        files.mark_stale()
-        while (newest := files.newest_stale) is not None:
+        files.mark_files_for_zeroing()
+        while (newest := files.newest_file_to_zero) is not None:
             await self._do_next_step(newest)
         # The removal of a surplus file is not fsynced, so a power cut could bring it back.
         await self._disk.sync_directory(journal_file.DIRECTORY)
@@ -183,21 +183,23 @@ class JournalPurger:
         first_needed_file = self._first_needed_file()
         # A short journal releases files that the older checkpoint needs. A switch would recycle one.
         released_early = first_needed_file < files.first_live_sequence
-        if newest_stale >= current and files.can_switch_early and not released_early:
+        if newest_stale >= current and files.can_switch_file_early and not released_early:
             self._journal.switch_file()
             await self._wait_until(
                 "a flush of the journal", lambda: files.current_sequence > current
             )
         elif first_needed_file < current and first_needed_file <= newest_stale:
             self._step = "a checkpoint"
-            await self._checkpoint()
+            await self._take_checkpoint()
         elif newest_stale >= current:
             await self._wait_until(
                 "a new journal file",
-                lambda: files.can_switch_early or files.current_sequence > current,
+                lambda: files.can_switch_file_early or files.current_sequence > current,
             )
         else:
-            await self._wait_until("old files to be zeroed", lambda: files.newest_stale is None)
+            await self._wait_until(
+                "old files to be zeroed", lambda: files.newest_file_to_zero is None
+            )
 
     async def _wait_until(self, step: str, condition: Callable[[], bool]) -> None:
         """Poll `condition` until it is true. `step` tells operators what the purge is waiting for.
@@ -208,9 +210,9 @@ class JournalPurger:
         pause_s = _PAUSE_MIN_S
         while not condition():
             # This also retries work on the files that found the disk full.
-            self._journal.files.zero_below(self._first_needed_file())
+            self._journal.files.zero_files_below(self._first_needed_file())
             await asyncio.sleep(pause_s)
             pause_s = min(2 * pause_s, _PAUSE_MAX_S)
 
-    def _log_slow(self) -> None:
+    def _warn_of_slow_purge(self) -> None:
         _LOG.warning("journal_purge_slow", extra={"waiting_for": self.waiting_for})

@@ -10,7 +10,7 @@ Invariants:
 - Frames are returned with consecutive LSNs, except across a `JournalGap`.
 
 If the previous process was killed during a flush, the data read here may exist only in the page
-cache. `unproven_flushes` lists the flushes that recovery must rewrite before it acts on them.
+cache. `possibly_unsynced_flushes` lists the flushes that recovery must rewrite before it acts on them.
 
 `frame` defines the format.
 """
@@ -33,9 +33,9 @@ from streamlog.storage.journal.frame import (
     FrameKind,
     checksum_salt,
     decode_file_header,
+    decode_flush_mark,
     decode_frame,
-    decode_mark,
-    may_be_mark,
+    looks_like_mark_frame,
     round_up_to_blocks,
 )
 
@@ -91,17 +91,17 @@ class JournalFileReader:
     def __init__(self, disk: Disk) -> None:
         self._disk = disk
         self._files: dict[int, DiskFile] = {}
-        self._sizes: dict[int, int] = {}
-        self._window: tuple[int, int, bytes] = (0, 0, b"")
+        self._file_sizes: dict[int, int] = {}
+        self._read_ahead_buffer: tuple[int, int, bytes] = (0, 0, b"")
 
     async def read(self, sequence: int, offset: int, length: int) -> bytes:
         """Read `length` bytes of a file, or fewer at its end."""
-        window_sequence, start, data = self._window
+        window_sequence, start, data = self._read_ahead_buffer
         if window_sequence != sequence or offset < start or offset + length > start + len(data):
             file = await self._open(sequence)
             data = await file.read(offset, max(length, _WINDOW_BYTES))
             start = offset
-            self._window = (sequence, start, data)
+            self._read_ahead_buffer = (sequence, start, data)
         return data[offset - start : offset - start + length]
 
     async def read_unbuffered(self, sequence: int, offset: int, length: int) -> bytes:
@@ -116,7 +116,7 @@ class JournalFileReader:
 
     async def size(self, sequence: int) -> int:
         await self._open(sequence)
-        return self._sizes[sequence]
+        return self._file_sizes[sequence]
 
     async def close(self) -> None:
         for file in self._files.values():
@@ -126,9 +126,9 @@ class JournalFileReader:
     async def _open(self, sequence: int) -> DiskFile:
         file = self._files.get(sequence)
         if file is None:
-            file = await self._disk.open(journal_file.path_of(sequence), writable=False)
+            file = await self._disk.open(journal_file.journal_file_path(sequence), writable=False)
             self._files[sequence] = file
-            self._sizes[sequence] = await file.size()
+            self._file_sizes[sequence] = await file.size()
         return file
 
 
@@ -142,16 +142,16 @@ class JournalScan:
 
         `first_lsn` is the LSN of the first frame of the first file.
         """
-        self._files = files
+        self._file_reader = files
         self._journal_id = journal_id
-        self._sequences = list(sequences)
+        self._file_sequences = list(sequences)
         self._file_index = 0
         self._byte_position = journal_file.first_frame_offset()
         self._expected_lsn = first_lsn
         self._previous_crc: int | None = None
-        self._has_ended = not self._sequences
+        self._has_ended = not self._file_sequences
         self.gaps: list[JournalGap] = []
-        self.unproven_flushes: list[FlushLocation] = []
+        self.possibly_unsynced_flushes: list[FlushLocation] = []
         """Flushes that no later MARK covers. They may exist only in the page cache."""
 
     @property
@@ -172,22 +172,22 @@ class JournalScan:
         damage may have destroyed flushes of which there is no other trace.
         """
         following = None
-        for sequence in self._sequences[self._file_index :]:
+        for sequence in self._file_sequences[self._file_index :]:
             if following is not None and sequence != following:
-                return f"{journal_file.path_of(following)} is missing"
+                return f"{journal_file.journal_file_path(following)} is missing"
             following = sequence + 1
-            path = journal_file.path_of(sequence)
+            path = journal_file.journal_file_path(sequence)
             header = await self.read_file_header(sequence)
             if header is None:
                 return f"the header of {path} is damaged"
-            size = await self._files.size(sequence)
+            size = await self._file_reader.size(sequence)
             if size < header.file_bytes:
                 return f"{path} has {size} bytes, its header says {header.file_bytes}"
         return None
 
     async def read_file_header(self, sequence: int) -> FileHeader | None:
         """Return a journal file's header, or None if it is damaged or belongs to another file."""
-        found = decode_file_header(await self._files.first_block(sequence))
+        found = decode_file_header(await self._file_reader.first_block(sequence))
         if found is None or found.sequence != sequence or found.journal_id != self._journal_id:
             return None
         return found
@@ -195,9 +195,11 @@ class JournalScan:
     async def next_flush(self) -> Sequence[ScannedFrame] | None:
         """Return the frames of the next complete flush (possibly none), or None at the end."""
         while not self._has_ended:
-            flush = await self._read_flush(self._sequences[self._file_index], self._byte_position)
+            flush = await self._read_flush(
+                self._file_sequences[self._file_index], self._byte_position
+            )
             if flush is not None and self._is_next_flush(flush):
-                self._track_unproven_flush(flush)
+                self._track_possibly_unsynced_flush(flush)
                 self._byte_position += round_up_to_blocks(flush.mark.flush_bytes)
                 return self._accept_flush(flush)
             if await self._continue_in_next_file():
@@ -217,15 +219,15 @@ class JournalScan:
         self._previous_crc = flush.last.crc32c
         return flush.frames
 
-    def _track_unproven_flush(self, flush: _Flush) -> None:
-        """Add this flush to `unproven_flushes`, and remove the earlier flushes that it proves durable."""
+    def _track_possibly_unsynced_flush(self, flush: _Flush) -> None:
+        """Add this flush to `possibly_unsynced_flushes`, and remove the earlier flushes that it proves durable."""
         durable_lsn = flush.mark.durable_lsn
-        self.unproven_flushes = [
-            place for place in self.unproven_flushes if place.last_lsn > durable_lsn
+        self.possibly_unsynced_flushes = [
+            place for place in self.possibly_unsynced_flushes if place.last_lsn > durable_lsn
         ]
-        self.unproven_flushes.append(
+        self.possibly_unsynced_flushes.append(
             FlushLocation(
-                self._sequences[self._file_index],
+                self._file_sequences[self._file_index],
                 self._byte_position,
                 round_up_to_blocks(flush.mark.flush_bytes),
                 flush.last.lsn,
@@ -239,8 +241,8 @@ class JournalScan:
         new file.
         """
         first = journal_file.first_frame_offset()
-        for index in range(self._file_index + 1, len(self._sequences)):
-            flush = await self._read_flush(self._sequences[index], first)
+        for index in range(self._file_index + 1, len(self._file_sequences)):
+            flush = await self._read_flush(self._file_sequences[index], first)
             if flush is not None and self._is_next_flush(flush):
                 self._file_index = index
                 self._byte_position = first
@@ -252,14 +254,14 @@ class JournalScan:
 
         The skipped frames are recorded in `gaps`. Without such a MARK frame, the journal ends here.
         """
-        lost_in = self._sequences[self._file_index]
+        lost_in = self._file_sequences[self._file_index]
         lost_at = self._byte_position
         at = self._byte_position + BLOCK_BYTES
-        for index in range(self._file_index, len(self._sequences)):
-            sequence = self._sequences[index]
-            size = await self._files.size(sequence)
+        for index in range(self._file_index, len(self._file_sequences)):
+            sequence = self._file_sequences[index]
+            size = await self._file_reader.size(sequence)
             while at + MARK_FRAME_BYTES <= size:
-                found = await self._read_mark(sequence, at)
+                found = await self._read_flush_mark(sequence, at)
                 if (
                     found is not None
                     and found[0].lsn > self._expected_lsn
@@ -269,7 +271,7 @@ class JournalScan:
                         JournalGap(
                             self._expected_lsn,
                             found[0].lsn,
-                            journal_file.path_of(lost_in),
+                            journal_file.journal_file_path(lost_in),
                             lost_at,
                         )
                     )
@@ -282,23 +284,25 @@ class JournalScan:
             at = journal_file.first_frame_offset()
         self._has_ended = True
 
-    async def _read_mark(self, sequence: int, at: int) -> tuple[FrameHeader, FlushMark] | None:
-        data = await self._files.read(sequence, at, MARK_FRAME_BYTES)
-        if not may_be_mark(data):  # most blocks of a journal were never written
+    async def _read_flush_mark(
+        self, sequence: int, at: int
+    ) -> tuple[FrameHeader, FlushMark] | None:
+        data = await self._file_reader.read(sequence, at, MARK_FRAME_BYTES)
+        if not looks_like_mark_frame(data):  # most blocks of a journal were never written
             return None
         found = decode_frame(checksum_salt(self._journal_id, sequence), data, 0, len(data))
         if found is None or found[0].kind is not FrameKind.MARK:
             return None
-        mark = decode_mark(found[1])
+        mark = decode_flush_mark(found[1])
         return None if mark is None else (found[0], mark)
 
     async def _read_flush(self, sequence: int, at: int) -> _Flush | None:
         """Return the flush at byte `at` of a journal file, or None if any of it fails a check."""
-        found = await self._read_mark(sequence, at)
+        found = await self._read_flush_mark(sequence, at)
         if found is None:
             return None
         header, mark = found
-        data = await self._files.read(sequence, at, mark.flush_bytes)
+        data = await self._file_reader.read(sequence, at, mark.flush_bytes)
         if len(data) < mark.flush_bytes:
             return None
         file_salt = checksum_salt(self._journal_id, sequence)

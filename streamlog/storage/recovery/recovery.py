@@ -47,7 +47,7 @@ from streamlog.storage.group.write_queue import RaftGroupState
 from streamlog.storage.journal import journal_file
 from streamlog.storage.journal.frame import FORMAT_VERSION, FrameKind
 from streamlog.storage.journal.scan import JournalFileReader, JournalGap, JournalScan, ScannedFrame
-from streamlog.storage.recovery.replay import GroupReplay, JournalledEntries, decode_creation
+from streamlog.storage.recovery.replay import GroupReplay, JournalledEntries, decode_group_creation
 from streamlog.storage.sealed_file import UnknownVersion
 from streamlog.storage.segments.segment_file import SegmentCheckpoint
 from streamlog.storage.segments.segment_log import SegmentLog
@@ -165,11 +165,11 @@ class StoreRecovery:
         self._disk = disk
         self._journal_id = journal_id
         self._logs = logs
-        self._files = JournalFileReader(disk)
-        self._groups: dict[GroupId, GroupReplay] = {}
+        self._journal_reader = JournalFileReader(disk)
+        self._group_replays: dict[GroupId, GroupReplay] = {}
         self._deleted_groups: dict[GroupId, None] = {}
-        self._replayed_frames = 0
-        self._begin_lsn = 0
+        self._replayed_frame_count = 0
+        self._checkpoint_begin_lsn = 0
 
     async def run(self) -> RecoveryResult:
         """Recover all logs. Raises StorageFailed if the node must not start, or OSError."""
@@ -180,26 +180,28 @@ class StoreRecovery:
         except StorageFailed as error:
             raise StorageFailed(error.operation, f"{error.cause}. {_ADVICE}") from error
         finally:
-            await self._files.close()
+            await self._journal_reader.close()
 
     async def _recover_all_logs(self) -> RecoveryResult:
         loaded = await checkpoint.load_newest(self._disk, self._journal_id)
-        await journal_file.remove_unfinished(self._disk)
+        await journal_file.remove_unfinished_files(self._disk)
         sequences = await journal_file.list_sequences(self._disk)
         message = loaded.message or storage_pb2.Checkpoint(first_file_sequence=1, first_file_lsn=1)
-        begin_lsn = self._begin_lsn = message.begin_lsn
+        begin_lsn = self._checkpoint_begin_lsn = message.begin_lsn
         for group in message.groups:
             replay = GroupReplay.from_checkpoint(group, begin_lsn, self._logs.codec)
-            self._groups[replay.group_id] = replay
+            self._group_replays[replay.group_id] = replay
         self._deleted_groups = dict.fromkeys(GroupId(g) for g in message.deleted_groups)
         first_sequence = message.first_file_sequence
-        await self._check_journal(sequences, first_sequence, known=loaded.message is not None)
+        await self._check_journal_files_exist(
+            sequences, first_sequence, known=loaded.message is not None
+        )
         needed = [sequence for sequence in sequences if sequence >= first_sequence]
-        scan = JournalScan(self._files, self._journal_id, needed, message.first_file_lsn)
+        scan = JournalScan(self._journal_reader, self._journal_id, needed, message.first_file_lsn)
         gaps = 0
         while (flush := await scan.next_flush()) is not None:
             for gap in scan.gaps[gaps:]:
-                self._mark_lost_by_gap(gap)
+                self._mark_groups_lost_in_gap(gap)
             gaps = len(scan.gaps)
             for frame in flush:
                 self._replay_frame(frame)
@@ -207,7 +209,7 @@ class StoreRecovery:
         if damage is not None:
             raise StorageFailed("recovery", f"{damage}: votes and records may be lost")
         if loaded.message is None and scan.gaps:
-            # A purge zeroes the first file but may leave its name, which `_check_journal` accepts.
+            # A purge zeroes the first file but may leave its name, which `_check_journal_files_exist` accepts.
             raise StorageFailed(
                 "recovery",
                 f"there is no checkpoint in {checkpoint.DIRECTORY}/, and {scan.gaps[0].path} no"
@@ -216,16 +218,20 @@ class StoreRecovery:
         generation = await self._rewrite_unproven(loaded, scan)
         missing = self._gap_after_journal_end(scan, begin_lsn)
         for gap in (*scan.gaps[gaps:], *missing):
-            self._mark_lost_by_gap(gap)
+            self._mark_groups_lost_in_gap(gap)
         next_lsn = max(
-            [scan.next_lsn, begin_lsn + 1, *(g.covered_lsn + 1 for g in self._groups.values())]
+            [
+                scan.next_lsn,
+                begin_lsn + 1,
+                *(g.checkpointed_lsn + 1 for g in self._group_replays.values()),
+            ]
         )
         outdated = self._mark_lost_if_outdated(next_lsn, message.outdated_lsn)
         if outdated is not None:
             next_lsn = max(next_lsn, self._lsn_known_to_peers + 1)
         groups = [
-            await self._recover_group(self._groups[group_id])
-            for group_id in sorted(self._groups)
+            await self._recover_group(self._group_replays[group_id])
+            for group_id in sorted(self._group_replays)
             if group_id not in self._deleted_groups
         ]
         if groups:
@@ -254,7 +260,7 @@ class StoreRecovery:
                 for each in message.heard
             },
             damaged_checkpoints=loaded.damage_reasons,
-            replayed_frames=self._replayed_frames,
+            replayed_frames=self._replayed_frame_count,
         )
 
     async def _rewrite_unproven(
@@ -264,8 +270,10 @@ class StoreRecovery:
 
         Recovery must do this before it changes any file. Return the newest checkpoint's generation.
         """
-        for place in scan.unproven_flushes:
-            data = await self._files.read(place.file_sequence, place.position, place.length)
+        for place in scan.possibly_unsynced_flushes:
+            data = await self._journal_reader.read(
+                place.file_sequence, place.position, place.length
+            )
             await journal_file.rewrite_durably(
                 self._disk, place.file_sequence, place.position, data
             )
@@ -275,7 +283,7 @@ class StoreRecovery:
         await checkpoint.write_serialized(self._disk, generation, loaded.content)
         return generation
 
-    async def _check_journal(
+    async def _check_journal_files_exist(
         self, sequences: Sequence[int], first_sequence: int, *, known: bool
     ) -> None:
         """Raise StorageFailed if files that recovery needs are missing."""
@@ -292,35 +300,35 @@ class StoreRecovery:
                 raise StorageFailed(
                     "recovery",
                     f"there is no checkpoint in {checkpoint.DIRECTORY}/, and the journal begins at "
-                    f"{journal_file.path_of(sequences[0])}, not at its first file",
+                    f"{journal_file.journal_file_path(sequences[0])}, not at its first file",
                 )
         elif first_sequence not in sequences:
             raise StorageFailed(
                 "recovery",
-                f"{journal_file.path_of(first_sequence)} is missing: the checkpoint needs it",
+                f"{journal_file.journal_file_path(first_sequence)} is missing: the checkpoint needs it",
             )
         for sequence in sequences:
             if sequence >= first_sequence:
-                scan = JournalScan(self._files, self._journal_id, (), 0)
+                scan = JournalScan(self._journal_reader, self._journal_id, (), 0)
                 header = await scan.read_file_header(sequence)
                 if header is not None and header.version > FORMAT_VERSION:
                     raise UnknownVersion(
-                        journal_file.path_of(sequence), header.version, FORMAT_VERSION
+                        journal_file.journal_file_path(sequence), header.version, FORMAT_VERSION
                     )
 
     def _replay_frame(self, frame: ScannedFrame) -> None:
         group_id = GroupId(frame.header.group_id)
-        self._replayed_frames += 1
-        group = self._groups.get(group_id)
+        self._replayed_frame_count += 1
+        group = self._group_replays.get(group_id)
         created = None
-        if frame.header.kind is FrameKind.CREATED and frame.header.lsn > self._begin_lsn:
-            created = decode_creation(frame)
+        if frame.header.kind is FrameKind.CREATED and frame.header.lsn > self._checkpoint_begin_lsn:
+            created = decode_group_creation(frame)
         if group is None or group.is_deleted or _is_newer_replica(created, group):
             if created is not None:
                 # This is the group's first replica on this node, or a later one. In that case the
                 # previous replica's deletion, including its directory's removal, was durable first.
                 replay = GroupReplay(created, frame.header.lsn, self._logs.codec)
-                self._groups[group_id] = replay
+                self._group_replays[group_id] = replay
                 self._deleted_groups.pop(group_id, None)
             # Otherwise the frame belongs to a group that has since been deleted, or to one whose
             # creation is in a corrupt part. That group's directory is reported as unknown.
@@ -334,7 +342,7 @@ class StoreRecovery:
 
         Frames are missing if the checkpoint names an LSN that the scan of the journal did not reach.
         """
-        proven = max([begin_lsn, *(g.covered_lsn for g in self._groups.values())])
+        proven = max([begin_lsn, *(g.checkpointed_lsn for g in self._group_replays.values())])
         if proven < scan.next_lsn:
             return ()
         return (JournalGap(scan.next_lsn, proven + 1, journal_file.DIRECTORY, 0),)
@@ -352,14 +360,14 @@ class StoreRecovery:
             f"other nodes heard of frame {self._lsn_known_to_peers} of this node's journal, which is not in it:"
             " the data directory is an old copy, or the journal's end is lost"
         )
-        for group in self._groups.values():
+        for group in self._group_replays.values():
             group.mark_lost(reason)
         return reason
 
-    def _mark_lost_by_gap(self, gap: JournalGap) -> None:
+    def _mark_groups_lost_in_gap(self, gap: JournalGap) -> None:
         """Mark as lost each replica whose writes may have been in these unreadable journal frames."""
-        for group in self._groups.values():
-            if group.covered_lsn < gap.resumed_lsn - 1:
+        for group in self._group_replays.values():
+            if group.checkpointed_lsn < gap.resumed_lsn - 1:
                 group.mark_lost(
                     f"frames {gap.first_lsn} to {gap.resumed_lsn - 1} of the journal cannot "
                     f"be read ({gap.path}, byte {gap.position})"
@@ -372,7 +380,7 @@ class StoreRecovery:
             path = snapshot_path(replay.group_id, replay.generation)
             try:
                 # A state machine cannot start without its snapshot, and peers can supply one.
-                await snapshot_file.load_for_start(
+                await snapshot_file.load_covering_log_start(
                     self._disk,
                     path,
                     self._logs.identity(replay.creation),
@@ -409,16 +417,16 @@ class StoreRecovery:
         Raises LogCorrupt.
         """
         directory = log_directory(replay.group_id, replay.generation)
-        trusted = await self._logs.checkpoint_below(
-            replay.creation, directory, replay.durable_end, replay.trusted_end, replay.starts
+        trusted = await self._logs.find_checkpoint_at(
+            replay.creation, directory, replay.durable_end, replay.valid_file_end, replay.starts
         )
-        if replay.trusted_end == 0:
+        if replay.valid_file_end == 0:
             segments = await self._logs.create(replay.creation, directory)
         else:
             segments = await self._logs.open(
                 replay.creation,
                 directory,
-                start=_start_within_trusted_end(replay, trusted),
+                start=_start_capped_at_valid_end(replay, trusted),
                 checkpoint=trusted,
             )
         try:
@@ -429,19 +437,19 @@ class StoreRecovery:
             await self._disk.sync_directory(directory)
             for reference in replay.references:
                 if reference.begin.end_offset >= segments.start.end:
-                    await self._verify_reference(segments, replay, reference)
+                    await self._verify_direct_append(segments, replay, reference)
             for piece in replay.pieces:
                 await self._append_from_journal(segments, replay, piece)
             await segments.cut_files()
             await segments.checkpoint()
-            if replay.trusted_end == 0:
+            if replay.valid_file_end == 0:
                 await self._disk.sync_directory(group_directory(replay.group_id))
         except LogCorrupt:
             await segments.close()
             raise
         return segments
 
-    async def _verify_reference(
+    async def _verify_direct_append(
         self, segments: SegmentLog, replay: GroupReplay, expected: storage_pb2.SegmentReference
     ) -> None:
         """Check a large append in a segment file against the length and CRC that the journal has for it.
@@ -470,7 +478,9 @@ class StoreRecovery:
     async def _append_from_journal(
         self, segments: SegmentLog, replay: GroupReplay, piece: JournalledEntries
     ) -> None:
-        data = await self._files.read_unbuffered(piece.file_sequence, piece.position, piece.length)
+        data = await self._journal_reader.read_unbuffered(
+            piece.file_sequence, piece.position, piece.length
+        )
         entries, frames = self._logs.codec.split(replay.creation, data)
         kept = sum(1 for entry in entries if entry.end <= piece.kept_end)
         if not kept:
@@ -483,7 +493,7 @@ class StoreRecovery:
             )
         segments.append(frames[:kept], entries[:kept])
         if segments.pending_bytes >= _WRITE_BYTES:
-            await segments.write_pending()
+            await segments.write_pending_frames()
 
     async def _find_unknown_directories(self) -> tuple[str, ...]:
         """Return the non-empty directories that belong to no known group.
@@ -494,7 +504,7 @@ class StoreRecovery:
         for name in await self._disk.list_directory(GROUPS_DIRECTORY):
             group_id = parse_group_directory(name)
             if group_id is not None and (
-                group_id in self._groups or group_id in self._deleted_groups
+                group_id in self._group_replays or group_id in self._deleted_groups
             ):
                 continue
             directory = f"{GROUPS_DIRECTORY}/{name}"
@@ -546,7 +556,7 @@ def _check_terms(segments: SegmentLog, replay: GroupReplay, end: Position) -> No
         )
 
 
-def _start_within_trusted_end(replay: GroupReplay, trusted: SegmentCheckpoint) -> LogPosition:
+def _start_capped_at_valid_end(replay: GroupReplay, trusted: SegmentCheckpoint) -> LogPosition:
     """Return the position at which to open a log: its start, or the end of its valid files if lower.
 
     In the second case the files below the start still exist, because they are removed only once a

@@ -12,8 +12,8 @@ Replay of the log resumes only when a frame shows that no entries were lost, or 
 copy replaced the log.
 
 Invariants:
-- `trusted <= end`, and the pieces are contiguous from `trusted_end` to `end`.
-- A bad checksum in a segment counts as corruption only below `trusted_end`.
+- `trusted <= end`, and the pieces are contiguous from `valid_file_end` to `end`.
+- A bad checksum in a segment counts as corruption only below `valid_file_end`.
 """
 
 from __future__ import annotations
@@ -93,7 +93,7 @@ class GroupReplay:
         """Begin the replay with the empty state of a new Raft group, which no checkpoint lists yet."""
         self.creation = creation
         self._codec = codec
-        self.covered_lsn = covered_lsn
+        self.checkpointed_lsn = covered_lsn
         self.generation = 1
         self.hard_state = HardState(Term(0), None)
         self.start = EMPTY_LOG
@@ -104,7 +104,7 @@ class GroupReplay:
         """Entries that move the log's start and may not have taken effect yet."""
         self.durable_end = NO_SEGMENTS
         """The end that is known to be in the files, from the checkpoint or a later reference."""
-        self.trusted_end = Position(0)
+        self.valid_file_end = Position(0)
         """The end of the valid data in the segment files: `durable_end`, lowered by later truncations."""
         self.terms: Sequence[tuple[Term, Position]] = ()
         """First offset of each term, from the checkpoint's start to `terms_end`."""
@@ -116,7 +116,7 @@ class GroupReplay:
         self.damage: str | None = None
         self.lost_reason: str | None = None
         """Why the replica may have forgotten a vote or an acknowledged entry, or None."""
-        self._is_after_gap = False
+        self._is_after_journal_gap = False
         """Whether frames were lost since the log was last known. The log is frozen meanwhile."""
 
     @staticmethod
@@ -133,7 +133,7 @@ class GroupReplay:
         group.memberships = decode_memberships(message.memberships)
         group.log_starts = storage_codec.decode_log_starts(message.log_starts)
         group.durable_end = segment_checkpoint_from_proto(message.durable)
-        group.trusted_end = group.terms_end = group.durable_end.end.end
+        group.valid_file_end = group.terms_end = group.durable_end.end.end
         group.terms = storage_codec.decode_terms(message.terms)
         if message.needs_install:
             group.damage = "it was damaged before"
@@ -148,7 +148,7 @@ class GroupReplay:
     @property
     def end(self) -> Position:
         """Exclusive end of the log as replayed so far."""
-        return self.pieces[-1].kept_end if self.pieces else self.trusted_end
+        return self.pieces[-1].kept_end if self.pieces else self.valid_file_end
 
     def mark_damaged(self, reason: str) -> None:
         """Note why the group cannot be recovered from this node alone."""
@@ -157,17 +157,17 @@ class GroupReplay:
 
     def mark_lost(self, reason: str) -> None:
         """Mark the replica as lost, as unreadable journal frames may have held its votes or entries."""
-        self._is_after_gap = True
+        self._is_after_journal_gap = True
         if self.lost_reason is None:
             self.lost_reason = reason
 
     def apply_frame(self, frame: ScannedFrame) -> None:
         """Apply the group's next frame. Frames that the checkpoint covers are skipped."""
-        if frame.header.lsn <= self.covered_lsn or self.is_deleted:
+        if frame.header.lsn <= self.checkpointed_lsn or self.is_deleted:
             return
         content = frame.content
         if (
-            self._is_after_gap
+            self._is_after_journal_gap
             and frame.header.kind in _LOG_FRAME_KINDS
             and not self._resume_if_contiguous(frame)
         ):
@@ -181,7 +181,7 @@ class GroupReplay:
                 term, vote = decode_hard_state(content)
                 self.hard_state = HardState(Term(term), None if vote is None else ReplicaId(vote))
             case FrameKind.REFERENCE:
-                self._replay_reference(storage_pb2.SegmentReference.FromString(content))
+                self._replay_direct_append(storage_pb2.SegmentReference.FromString(content))
             case FrameKind.INSTALLED:
                 self._replay_install(storage_pb2.InstalledLog.FromString(content))
             case FrameKind.LOG_START:
@@ -211,15 +211,15 @@ class GroupReplay:
                 before = log_position_from_proto(message.begin)
             case _:
                 return False
-        self._is_after_gap = before != self._end_position()
-        return not self._is_after_gap
+        self._is_after_journal_gap = before != self._end_position()
+        return not self._is_after_journal_gap
 
     def _end_position(self) -> LogPosition | None:
         """Return the log's end with its term, or None if a truncation made the term unknown."""
         if self.pieces:
             last = self.pieces[-1]
             return last.end if last.keep_below is None else None
-        return self.durable_end.end if self.trusted_end == self.durable_end.end.end else None
+        return self.durable_end.end if self.valid_file_end == self.durable_end.end.end else None
 
     def _replay_append(self, frame: ScannedFrame) -> None:
         if self.damage is not None:
@@ -241,7 +241,7 @@ class GroupReplay:
                 *self.memberships,
                 *((e.base, e.membership) for e in entries if e.membership is not None),
             )
-            self.log_starts = (*self.log_starts, *storage_codec.log_starts_of(entries))
+            self.log_starts = (*self.log_starts, *storage_codec.log_start_moves_in(entries))
         self.pieces.append(
             JournalledEntries(
                 begin=LogPosition(Term(head.term_before), Position(head.base)),
@@ -259,7 +259,7 @@ class GroupReplay:
         if self.pieces and self.pieces[-1].kept_end > end:
             self.pieces[-1] = replace(self.pieces[-1], keep_below=end)
         self.references = [r for r in self.references if r.end.end_offset <= end]
-        self.trusted_end = min(self.trusted_end, end)
+        self.valid_file_end = min(self.valid_file_end, end)
         self.terms_end = min(self.terms_end, end)
         self.memberships = (
             self.memberships[0],
@@ -267,7 +267,7 @@ class GroupReplay:
         )
         self.log_starts = tuple(entry for entry in self.log_starts if entry[0] < end)
 
-    def _replay_reference(self, message: storage_pb2.SegmentReference) -> None:
+    def _replay_direct_append(self, message: storage_pb2.SegmentReference) -> None:
         if self.damage is not None:
             return
         if message.begin.end_offset != self.end:
@@ -282,7 +282,7 @@ class GroupReplay:
             Position(message.segment_base),
             message.position + message.length,
         )
-        self.trusted_end = self.durable_end.end.end
+        self.valid_file_end = self.durable_end.end.end
         self.memberships = (*self.memberships, *decode_memberships(message.memberships))
         self.log_starts = (
             *self.log_starts,
@@ -291,19 +291,19 @@ class GroupReplay:
 
     def _replay_install(self, message: storage_pb2.InstalledLog) -> None:
         self.damage = None
-        self._is_after_gap = False
+        self._is_after_journal_gap = False
         self.pieces.clear()
         self.references.clear()
         self.generation = message.generation
         self.start = log_position_from_proto(message.start)
         self.starts = [self.start]
         self.durable_end = segment_checkpoint_from_proto(message.durable)
-        self.trusted_end = self.durable_end.end.end
+        self.valid_file_end = self.durable_end.end.end
         self.terms, self.terms_end = (), Position(0)
         self.memberships = decode_memberships(message.memberships)
         self.log_starts = storage_codec.decode_log_starts(message.log_starts)
 
 
-def decode_creation(frame: ScannedFrame) -> GroupCreation:
+def decode_group_creation(frame: ScannedFrame) -> GroupCreation:
     """Return the parameters of a new Raft group, from the journal frame that recorded its creation."""
     return group_creation_from_proto(membership_pb2.GroupCreation.FromString(frame.content))

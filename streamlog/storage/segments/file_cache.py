@@ -40,8 +40,8 @@ class FileCache:
         invariant(limit >= 1, "at least one file can be open", limit=limit)
         self._disk = disk
         self._limit = limit
-        self._entries: OrderedDict[str, _OpenFile] = OrderedDict()
-        self._opening: dict[str, asyncio.Future[None]] = {}
+        self._open_files: OrderedDict[str, _OpenFile] = OrderedDict()
+        self._pending_opens: dict[str, asyncio.Future[None]] = {}
         self._open_count = 0
         """The number of descriptors in use, including files that are being opened or closed."""
         self._waiters: OrderedDict[int, asyncio.Future[None]] = OrderedDict()
@@ -59,10 +59,10 @@ class FileCache:
 
     def get_if_open(self, path: str) -> DiskFile | None:
         """Return the file if it is open. It may be used only until the caller's next `await`."""
-        entry = self._entries.get(path)
+        entry = self._open_files.get(path)
         if entry is None:
             return None
-        self._entries.move_to_end(path)
+        self._open_files.move_to_end(path)
         return entry.file
 
     @asynccontextmanager
@@ -92,26 +92,26 @@ class FileCache:
 
     async def forget(self, path: str) -> None:
         """Close a file that is going to be removed or moved, as soon as nobody uses it."""
-        pending = self._opening.get(path)
+        pending = self._pending_opens.get(path)
         if pending is not None:
             await asyncio.wait((pending,))
-        entry = self._entries.pop(path, None)
+        entry = self._open_files.pop(path, None)
         if entry is None:
             return
         entry.forgotten = True
         if entry.users == 0:
             await self._close(entry)
 
-    async def forget_directory(self, directory: str) -> None:
+    async def evict_directory(self, directory: str) -> None:
         """Close the files of a directory that is being, or has been, removed or replaced."""
-        known = dict.fromkeys((*self._entries, *self._opening))
+        known = dict.fromkeys((*self._open_files, *self._pending_opens))
         for path in [path for path in known if path.startswith(f"{directory}/")]:
             await self.forget(path)
 
     async def close(self) -> None:
         """Close every file; none may be in use."""
-        while self._entries:
-            _, entry = self._entries.popitem(last=False)
+        while self._open_files:
+            _, entry = self._open_files.popitem(last=False)
             invariant(entry.users == 0, "no file is in use at the end", path=entry.file.path)
             if entry.dirty:
                 await entry.file.sync()
@@ -119,18 +119,18 @@ class FileCache:
 
     async def _acquire_file(self, path: str, *, create: bool) -> _OpenFile:
         while True:
-            entry = self._entries.get(path)
+            entry = self._open_files.get(path)
             if entry is not None:
                 invariant(not create, "the file is there already", path=path)
-                self._entries.move_to_end(path)
+                self._open_files.move_to_end(path)
                 entry.users += 1
                 return entry
-            pending = self._opening.get(path)
+            pending = self._pending_opens.get(path)
             if pending is None:
                 break
             await asyncio.wait((pending,))
         opened: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        self._opening[path] = opened
+        self._pending_opens[path] = opened
         try:
             await self._reserve_descriptor()
             try:
@@ -139,10 +139,10 @@ class FileCache:
                 self._free_descriptor()
                 raise
             entry.users = 1
-            self._entries[path] = entry
+            self._open_files[path] = entry
             return entry
         finally:
-            del self._opening[path]
+            del self._pending_opens[path]
             opened.set_result(None)
 
     async def _release_file(self, path: str, entry: _OpenFile) -> None:
@@ -152,22 +152,22 @@ class FileCache:
         if entry.forgotten:
             await self._close(entry)
         else:
-            invariant(self._entries.get(path) is entry, "an open file is known", path=path)
+            invariant(self._open_files.get(path) is entry, "an open file is known", path=path)
             # A waiter can now close this file and take its descriptor.
             self._wake_one_waiter()
 
     async def _reserve_descriptor(self) -> None:
         """Reserve one descriptor, and close the least recently used file if necessary."""
         while self._open_count >= self._limit:
-            victim = next((p for p, e in self._entries.items() if e.users == 0), None)
+            victim = next((p for p, e in self._open_files.items() if e.users == 0), None)
             if victim is None:
                 await self._wait_for_descriptor()
                 continue
-            entry = self._entries[victim]
+            entry = self._open_files[victim]
             if entry.dirty:
                 await self.sync(victim)
                 continue
-            del self._entries[victim]
+            del self._open_files[victim]
             await self._close(entry)
         self._open_count += 1
 

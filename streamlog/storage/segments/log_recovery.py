@@ -43,8 +43,8 @@ async def open_log(
     files of a newer format, or OSError.
     """
     log = SegmentLog(directory, start)
-    bases = await _classify_files(log, checkpoint)
-    state_end = await _restore_state(log, bases, checkpoint)
+    bases = await _select_segments_to_keep(log, checkpoint)
+    state_end = await _restore_log_state(log, bases, checkpoint)
     try:
         await _open_segments(log, bases, checkpoint, state_end)
     except UnknownVersion:
@@ -56,12 +56,12 @@ async def open_log(
         log.begin_segment(checkpoint.end.end)
     if log.active.end != checkpoint.end.end or log.end != checkpoint.end:
         raise _corruption_error(directory, f"the log ends at {log.end}, not at {checkpoint.end}")
-    await _restore_start(log)
+    await _restore_log_start(log)
     log.state.forget_below(log.start.end)
     return log
 
 
-async def _classify_files(log: SegmentLog, checkpoint: SegmentCheckpoint) -> list[int]:
+async def _select_segments_to_keep(log: SegmentLog, checkpoint: SegmentCheckpoint) -> list[int]:
     """Return the base offsets of the segments to keep, and mark unneeded files as obsolete."""
     directory = log.directory
     found: dict[str, list[int]] = {
@@ -104,7 +104,9 @@ async def _classify_files(log: SegmentLog, checkpoint: SegmentCheckpoint) -> lis
     return kept
 
 
-async def _restore_state(log: SegmentLog, bases: list[int], checkpoint: SegmentCheckpoint) -> int:
+async def _restore_log_state(
+    log: SegmentLog, bases: list[int], checkpoint: SegmentCheckpoint
+) -> int:
     """Load the log's state from its newest valid `.state` file, and return that file's offset."""
     state, end = await log.saved_states.load_newest(0, checkpoint.end.end) or (LogState(), 0)
     log.saved_states.truncate(end)  # Any newer state is damaged.
@@ -142,7 +144,7 @@ def _apply_or_check_frame(
         directory.check_term(header)
 
 
-async def _restore_start(log: SegmentLog) -> None:
+async def _restore_log_start(log: SegmentLog) -> None:
     """Round the log's start down to a batch boundary, and compute the terms and producers there."""
     start = log.start
     if start.end == 0:
@@ -156,7 +158,7 @@ async def _restore_start(log: SegmentLog) -> None:
         if term and boundary < start.end:
             log.start = log.position_at(boundary)
     frozen = state.freeze(boundary)
-    log.start_state = frozen.serialize() if frozen is not None else None
+    log.log_state_at_start = frozen.serialize() if frozen is not None else None
 
 
 def _corruption_error(directory: SegmentDirectory, detail: str) -> LogCorrupt:

@@ -244,7 +244,7 @@ class LogState:
         flags = header.format_and_flags
         transactions = self.transactions
         if flags & CONTROL:
-            self._apply_control(header, buffer, at)
+            self._apply_control_record(header, buffer, at)
         if not self.exact:
             return None
         data_end = self._data_end
@@ -252,17 +252,17 @@ class LogState:
         if not flags & CONTROL:
             self._data_end = header.base_offset + header.last_offset_delta + 1
             if flags & HAS_PRODUCER:
-                producer = self._apply_producer(header)
+                producer = self._record_producer_batch(header)
         return _new_tuple(StateUndo, (data_end, producer, transactions))
 
-    def _apply_control(self, header: BatchHeader, buffer: bytes, at: int) -> None:
+    def _apply_control_record(self, header: BatchHeader, buffer: bytes, at: int) -> None:
         record = batch_pb2.ControlRecord.FromString(header.payload(buffer, at))
         match record.type:
             case batch_pb2.CONTROL_TYPE_CLEANING_ORDER:
                 self.orders.append(CleaningOrder.decode(record.body))
                 if (
                     len(self.orders) > TRIM_ORDERS_MAX
-                    and not self.orders[-TRIM_ORDERS_MAX].defines_start
+                    and not self.orders[-TRIM_ORDERS_MAX].defines_partition_start
                 ):
                     del self.orders[-TRIM_ORDERS_MAX]
             case (
@@ -272,7 +272,7 @@ class LogState:
                     record, header
                 )
 
-    def _apply_producer(self, header: BatchHeader) -> ProducerUndo:
+    def _record_producer_batch(self, header: BatchHeader) -> ProducerUndo:
         producer_id = header.producer_id
         fields = (
             header.base_sequence,

@@ -2,7 +2,7 @@
 
 A frame enters the tail when it is appended, so reads see it immediately. Its bytes were checked on
 arrival and need no second check. Frames that are not yet written to their segment always stay.
-Written frames stay as long as the node's budget (`TailMemory`) allows, and the oldest of all logs
+Written frames stay as long as the node's budget (`TailMemoryBudget`) allows, and the oldest of all logs
 is evicted first. Consumers and followers near the end of the log are thus served without disk
 reads. Each frame also has an undo record, so a truncation within the tail is exact and needs no
 I/O.
@@ -48,7 +48,7 @@ class TailFrame:
     """Whether the frame is still in its tail."""
 
 
-class TailMemory:
+class TailMemoryBudget:
     """Limits the memory in which all logs of a node cache frames that are already written to files.
 
     The oldest frames are evicted first.
@@ -80,10 +80,10 @@ class TailMemory:
 class LogTail:
     """The newest frames of one log, in memory."""
 
-    def __init__(self, memory: TailMemory) -> None:
-        self._memory = memory
+    def __init__(self, memory: TailMemoryBudget) -> None:
+        self._memory_budget = memory
         self._frames: list[TailFrame] = []
-        self._bases: list[int] = []
+        self._base_offsets: list[int] = []
         self._first_index = 0
         self._first_unwritten_index = 0
         """Frames below this index are written. It lies between `_first_index` and `len(_frames)`."""
@@ -95,7 +95,7 @@ class LogTail:
         return self._frames[self._first_index] if self._first_index < len(self._frames) else None
 
     @property
-    def first_unwritten(self) -> TailFrame | None:
+    def oldest_unwritten_frame(self) -> TailFrame | None:
         """The oldest frame that is not yet written to its segment file."""
         return (
             self._frames[self._first_unwritten_index]
@@ -106,7 +106,7 @@ class LogTail:
     def push(self, frame: TailFrame) -> None:
         """Add a frame at the end."""
         self._frames.append(frame)
-        self._bases.append(frame.base)
+        self._base_offsets.append(frame.base)
         self.pending_bytes += len(frame.frame)
 
     def next_frames_to_write(self, end: int, bytes_max: int, frames_max: int) -> list[TailFrame]:
@@ -141,23 +141,23 @@ class LogTail:
         size_bytes = sum([len(frame.frame) for frame in run])
         self.pending_bytes -= size_bytes
         self._written_bytes += size_bytes
-        self._memory.add(self, run)
+        self._memory_budget.add(self, run)
         while kept_bytes is not None and self._written_bytes > kept_bytes:
             self.drop_oldest(oldest := self._frames[self._first_index])
-            self._memory.forget(oldest)
+            self._memory_budget.forget(oldest)
 
     def pop_from(self, end: int) -> list[TailFrame]:
         """Remove the frames whose base is at or above `end`, and return them newest first."""
-        keep = max(self._first_index, bisect_left(self._bases, end, self._first_index))
+        keep = max(self._first_index, bisect_left(self._base_offsets, end, self._first_index))
         removed = self._frames[keep:]
         for index, frame in enumerate(removed, keep):
             if index < self._first_unwritten_index:
                 self._written_bytes -= len(frame.frame)
-                self._memory.forget(frame)
+                self._memory_budget.forget(frame)
             else:
                 self.pending_bytes -= len(frame.frame)
                 frame.is_in_tail = False
-        del self._frames[keep:], self._bases[keep:]
+        del self._frames[keep:], self._base_offsets[keep:]
         self._first_unwritten_index = min(self._first_unwritten_index, keep)
         removed.reverse()
         return removed
@@ -167,10 +167,10 @@ class LogTail:
 
         `start` must be in memory. The first frame is returned even if it exceeds `max_bytes`.
         """
-        index = bisect_right(self._bases, start, self._first_index) - 1
+        index = bisect_right(self._base_offsets, start, self._first_index) - 1
         if index < self._first_index:
             raise_violation("the tail holds the offset", start=start)
-        stop = bisect_left(self._bases, end, index)
+        stop = bisect_left(self._base_offsets, end, index)
         found: list[bytes] = []
         size = 0
         while index < stop:
@@ -187,8 +187,8 @@ class LogTail:
 
         Return None if the tail does not have that information.
         """
-        index = bisect_left(self._bases, offset, self._first_index)
-        if index == len(self._bases) or self._bases[index] != offset:
+        index = bisect_left(self._base_offsets, offset, self._first_index)
+        if index == len(self._base_offsets) or self._base_offsets[index] != offset:
             return None
         undo = self._frames[index].undo
         return None if undo is None else undo.data_end
@@ -196,11 +196,12 @@ class LogTail:
     def frames_from(self, offset: int) -> list[bytes]:
         """Return every frame whose base is at or above `offset`."""
         return [
-            f.frame for f in self._frames[bisect_left(self._bases, offset, self._first_index) :]
+            f.frame
+            for f in self._frames[bisect_left(self._base_offsets, offset, self._first_index) :]
         ]
 
     def drop_oldest(self, frame: TailFrame) -> None:
-        """Evict the oldest frame to save memory. The caller must then call `TailMemory.forget`."""
+        """Evict the oldest frame to save memory. The caller must then call `TailMemoryBudget.forget`."""
         invariant(
             self._first_index < self._first_unwritten_index
             and self._frames[self._first_index] is frame,
@@ -209,7 +210,7 @@ class LogTail:
         self._first_index += 1
         self._written_bytes -= len(frame.frame)
         if self._first_index * 2 >= len(self._frames):
-            del self._frames[: self._first_index], self._bases[: self._first_index]
+            del self._frames[: self._first_index], self._base_offsets[: self._first_index]
             self._first_unwritten_index -= self._first_index
             self._first_index = 0
 

@@ -132,7 +132,7 @@ class CleaningOrder:
     last_erasure: Position = Position(0)
 
     @property
-    def defines_start(self) -> bool:
+    def defines_partition_start(self) -> bool:
         """Whether the partition's first offset comes from cleaning orders, instead of from the Raft log.
 
         That is the case once old records may have moved to the history or to the object store.
@@ -190,7 +190,7 @@ NO_ORDER: Final = CleaningOrder()
 """The order that is in force before the first one. It asks for nothing."""
 
 
-def order_in_frame(header: BatchHeader, buffer: bytes, at: int) -> CleaningOrder | None:
+def cleaning_order_in_frame(header: BatchHeader, buffer: bytes, at: int) -> CleaningOrder | None:
     """Return the cleaning order in the validated frame at byte `at`, or None if the frame holds none."""
     if not header.control:
         return None
@@ -202,22 +202,22 @@ def order_in_frame(header: BatchHeader, buffer: bytes, at: int) -> CleaningOrder
 def split_at_segment_starts(frames: Sequence[bytes], entries: Sequence[EntryMeta]) -> list[slice]:
     """Return slices of the frames, split before each frame that must begin a new segment."""
     cuts = [
-        at for at in range(1, len(frames)) if entries[at].control and begins_segment(frames[at])
+        at for at in range(1, len(frames)) if entries[at].control and must_begin_segment(frames[at])
     ]
     return [slice(begin, end) for begin, end in pairwise([0, *cuts, len(frames)])]
 
 
-def begins_segment(frame: bytes) -> bool:
+def must_begin_segment(frame: bytes) -> bool:
     """Return whether the frame must begin a new segment: it orders the rewrite of all earlier records.
 
     Each replica can then delete all segments that hold the rewritten records, which is necessary to
     erase keys completely.
     """
-    order = order_in_frame(read_header(frame), frame, 0)
+    order = cleaning_order_in_frame(read_header(frame), frame, 0)
     return order is not None and order.rewrite_below == order.position
 
 
-def committed_order(orders: Sequence[CleaningOrder], commit_end: Position) -> CleaningOrder:
+def newest_committed_order(orders: Sequence[CleaningOrder], commit_end: Position) -> CleaningOrder:
     """Return the newest of a log's cleaning orders that lies below `commit_end`."""
     for order in reversed(orders):
         if order.position < commit_end:
@@ -238,20 +238,20 @@ class LogsToClean:
     def __init__(self) -> None:
         self.since_ms: dict[GroupId, float] = {}
         """The monotonic time at which each log was first added since the last `take_all`."""
-        self._added = asyncio.Event()
+        self._log_added = asyncio.Event()
 
     def add(self, group_id: GroupId, now_ms: float) -> None:
         """Note that this log may have something to clean."""
         self.since_ms.setdefault(group_id, now_ms)
-        self._added.set()
+        self._log_added.set()
 
     async def wait(self) -> None:
         """Wait until a log has been added since the last `take_all`."""
-        await self._added.wait()
+        await self._log_added.wait()
 
     def take_all(self) -> dict[GroupId, float]:
         """Remove and return all listed logs, each with the monotonic time at which it was first added."""
         taken = self.since_ms
         self.since_ms = {}
-        self._added.clear()
+        self._log_added.clear()
         return taken

@@ -5,7 +5,7 @@ future or missing, the time at which the segment was closed is used instead, so 
 kept forever. The closing time is used only then, because a wrong clock may have recorded it.
 
 The active segment is never deleted. If it becomes too old without being full, it is closed first
-(`is_active_segment_stale`).
+(`is_active_segment_due_to_roll`).
 
 Invariant: only a prefix of the log is deleted, in whole segments.
 """
@@ -68,7 +68,7 @@ def first_retained_offset(
     return start
 
 
-def is_active_segment_stale(
+def is_active_segment_due_to_roll(
     segment: SegmentExtent, policy: RetentionPolicy, segment_age_ms: int, now_ms: int
 ) -> bool:
     """Return whether the active segment should be closed although it is not full.

@@ -6,7 +6,7 @@ memory.
 
 from __future__ import annotations
 
-from streamlog.storage.log_file import read_log_file, write_log_file
+from streamlog.storage.log_file import read_file_with_log_identity, write_file_with_log_identity
 from streamlog.storage.sealed_file import DamagedFile, UnknownVersion
 from streamlog.storage.segments.log_state import (
     STATE_MAGIC,
@@ -27,12 +27,12 @@ class SavedLogStates:
 
     def __init__(self, directory: SegmentDirectory) -> None:
         self._directory = directory
-        self._pending: dict[int, FrozenLogState] = {}
+        self._unsaved_states: dict[int, FrozenLogState] = {}
         self._saved: dict[int, None] = {}
 
     def add(self, frozen: FrozenLogState) -> None:
         """Queue a log state to be written to a `.state` file at the next checkpoint."""
-        self._pending[frozen.end_offset] = frozen
+        self._unsaved_states[frozen.end_offset] = frozen
 
     def add_existing_file(self, end: int) -> None:
         """Register a `.state` file that recovery found on the disk."""
@@ -40,8 +40,8 @@ class SavedLogStates:
 
     def truncate(self, end: int) -> None:
         """Discard the queued log states and `.state` files above `end`, after a truncation there."""
-        for above in [e for e in (*self._pending, *self._saved) if e > end]:
-            self._pending.pop(above, None)
+        for above in [e for e in (*self._unsaved_states, *self._saved) if e > end]:
+            self._unsaved_states.pop(above, None)
             self._discard(above)
 
     async def save(self, end: int, content: bytes) -> None:
@@ -50,7 +50,7 @@ class SavedLogStates:
         path = directory.path_of(end, STATE_SUFFIX)
         disk = directory.resources.disk
         identity = directory.identity
-        await write_log_file(disk, path, STATE_MAGIC, identity, content)
+        await write_file_with_log_identity(disk, path, STATE_MAGIC, identity, content)
         self._saved[end] = None
 
     async def save_pending(self) -> None:
@@ -58,20 +58,22 @@ class SavedLogStates:
 
         A new file is discarded again if the log was truncated below its offset during the write.
         """
-        for end, frozen in list(self._pending.items()):
+        for end, frozen in list(self._unsaved_states.items()):
             await self.save(end, frozen.serialize())
-            if self._pending.get(end) is frozen:
-                del self._pending[end]
+            if self._unsaved_states.get(end) is frozen:
+                del self._unsaved_states[end]
             else:
                 self._discard(end)
-        self._pending = self._pending or {}  # A dict that was emptied keeps its former size.
+        self._unsaved_states = (
+            self._unsaved_states or {}
+        )  # A dict that was emptied keeps its former size.
 
     async def load_newest(self, first: int, last: int) -> tuple[LogState, int] | None:
         """Return the newest readable log state whose end offset is in [first, last], with that offset.
 
         Return None if there is no such state. Raises UnknownVersion or OSError.
         """
-        for end in sorted({*self._saved, *self._pending}, reverse=True):
+        for end in sorted({*self._saved, *self._unsaved_states}, reverse=True):
             if first <= end <= last:
                 state = await self._load(end)
                 if state is not None:
@@ -94,13 +96,13 @@ class SavedLogStates:
 
     async def _load(self, end: int) -> LogState | None:
         """Return the state that ends at `end`, or None if its file is missing or damaged."""
-        frozen = self._pending.get(end)
+        frozen = self._unsaved_states.get(end)
         if frozen is not None:
             return thaw_log_state(frozen)
         directory = self._directory
         path = directory.path_of(end, STATE_SUFFIX)
         try:
-            content = await read_log_file(
+            content = await read_file_with_log_identity(
                 directory.resources.disk, path, STATE_MAGIC, directory.identity
             )
             if content is None:

@@ -55,8 +55,8 @@ from streamlog.storage.segments.segment_index import (
 )
 from streamlog.storage.segments.segment_read import (
     ReadPlan,
-    extract_before_damage,
     extract_frames,
+    extract_frames_before_damage,
     plan_read,
 )
 from streamlog.storage.segments.segment_scan import scan_segment
@@ -163,7 +163,7 @@ class Segment:
         )
         if position is None:
             segment.seal()
-        segment._schedule_cut_of_surplus()
+        segment._schedule_file_truncation()
         return segment
 
     @property
@@ -204,7 +204,7 @@ class Segment:
             invariant(position == SEGMENT_INFO_BYTES, "a file is written from its beginning")
             position = 0
             buffers.insert(0, self._encode_header())
-            directory.names_changed = True
+            directory.needs_directory_sync = True
         self.file_bytes = max(self.file_bytes, position + sum(map(len, buffers)))
         directory.unsynced_files[file_name(self.base, SEGMENT_SUFFIX)] = None
         path = directory.path_of(self.base)
@@ -288,7 +288,7 @@ class Segment:
         if not self.is_size_known:
             self.size = index.positions[-1]
             self.is_size_known = True
-            self._schedule_cut_of_surplus()
+            self._schedule_file_truncation()
         directory.resources.indexes.touch(self)
 
     # Truncation.
@@ -299,7 +299,7 @@ class Segment:
         `first` is the first dropped frame. If it is None, the byte position is unknown and
         `load_index` finds it in the file.
         """
-        self._mark_index_obsolete()
+        self._mark_index_for_removal()
         if self.base == end:
             self._reset_to_empty()
         elif first is not None and self.index is not None:
@@ -318,7 +318,7 @@ class Segment:
                 else min(self.pending_cut_bytes, self.size)
             )
 
-    async def cut_file(self, size: int) -> None:
+    async def truncate_file(self, size: int) -> None:
         """Truncate the segment's file to `size` bytes. Raises OSError."""
         directory = self.directory
         async with directory.resources.files.use_file(
@@ -332,22 +332,22 @@ class Segment:
 
     # Repair.
 
-    async def stage_copy(self, fetch: FetchCopy) -> int:
+    async def download_repair_copy(self, fetch: FetchCopy) -> int:
         """Download another replica's copy of this segment to a temporary file, and return its size.
 
         Raises LogCorrupt if the copy does not match this segment's range, OSError, or whatever `fetch`
         raises.
         """
         disk = self.directory.resources.disk
-        await self.remove_staged_copy()
-        file = await disk.open(self._staged_path, create=True)
+        await self.remove_repair_copy()
+        file = await disk.open(self._repair_copy_path, create=True)
         try:
             await file.write(0, [self._encode_header()])
             position = SEGMENT_INFO_BYTES
             at = self.base
             while at < self.end:
                 entries, frames = await fetch(Position(at), Position(self.end))
-                self._check_copy(entries, at)
+                self._check_fetched_entries(entries, at)
                 await file.write(position, [frames])
                 position += len(frames)
                 at = entries[-1].end
@@ -360,8 +360,8 @@ class Segment:
             await file.close()
         return position
 
-    async def replace_by_copy(self, size: int) -> None:
-        """Replace the segment's file with the copy that `stage_copy` has downloaded. Raises OSError.
+    async def replace_with_repair_copy(self, size: int) -> None:
+        """Replace the segment's file with the copy that `download_repair_copy` has downloaded. Raises OSError.
 
         The caller must have exclusive use of the log's files.
         """
@@ -369,7 +369,7 @@ class Segment:
         resources = self.directory.resources
         path = directory.path_of(self.base)
         await resources.files.forget(path)
-        await resources.disk.rename(self._staged_path, path)
+        await resources.disk.rename(self._repair_copy_path, path)
         await resources.disk.sync_directory(directory.path)
         self.size = self.file_bytes = size
         self.is_size_known = True
@@ -377,16 +377,16 @@ class Segment:
         resources.indexes.forget(self)
         self.index, self.index_saved = None, False  # rebuilt from the file when needed
 
-    async def remove_staged_copy(self) -> None:
-        """Remove the temporary file that `stage_copy` wrote, if it exists. Raises OSError."""
+    async def remove_repair_copy(self) -> None:
+        """Remove the temporary file that `download_repair_copy` wrote, if it exists. Raises OSError."""
         with suppress(FileNotFoundError):
-            await self.directory.resources.disk.remove(self._staged_path)
+            await self.directory.resources.disk.remove(self._repair_copy_path)
 
     # Removal.
 
-    def mark_obsolete(self) -> None:
+    def mark_files_for_removal(self) -> None:
         """Mark the files for removal once the truncation that dropped this segment is durable."""
-        self._mark_index_obsolete()
+        self._mark_index_for_removal()
         if self.file_bytes:
             self.directory.obsolete_files[file_name(self.base, SEGMENT_SUFFIX)] = None
 
@@ -410,11 +410,11 @@ class Segment:
         head_crc = google_crc32c.value(self._encode_header())
         self.index = SegmentIndex(self.base, SEGMENT_INFO_BYTES, head_crc, interval)
 
-    def _schedule_cut_of_surplus(self) -> None:
+    def _schedule_file_truncation(self) -> None:
         if self.file_bytes > self.size:
             self.pending_cut_bytes = self.size
 
-    def _mark_index_obsolete(self) -> None:
+    def _mark_index_for_removal(self) -> None:
         self.directory.resources.indexes.forget(self)
         if self.sealed:
             for kind in (INDEX_SUFFIX, TIME_INDEX_SUFFIX):
@@ -481,7 +481,9 @@ class Segment:
         except CorruptFrame as error:
             where = f"{self.directory.path_of(self.base)} byte {plan.position + error.position}"
             damage = self._report_damage(where, error.detail)
-            if frames := extract_before_damage(plan, data, start, end, max_bytes, check_place):
+            if frames := extract_frames_before_damage(
+                plan, data, start, end, max_bytes, check_place
+            ):
                 return frames
             raise damage from error
 
@@ -489,15 +491,15 @@ class Segment:
         return self.directory.report_damage(self.base, self.end, where, detail)
 
     @property
-    def _staged_path(self) -> str:
-        """The path of the temporary file that `stage_copy` writes. Recovery removes such files."""
+    def _repair_copy_path(self) -> str:
+        """The path of the temporary file that `download_repair_copy` writes. Recovery removes such files."""
         return f"{self.directory.path_of(self.base)}.{TEMPORARY_SUFFIX}"
 
-    def _check_copy(self, entries: tuple[EntryMeta, ...], at: int) -> None:
+    def _check_fetched_entries(self, entries: tuple[EntryMeta, ...], at: int) -> None:
         if not entries or entries[0].base != at or entries[-1].end > self.end:
             raise self._copy_mismatch_error(f"brought {len(entries)} entries for log position {at}")
         for entry in entries:
-            if not self.directory.has_entry(entry.base, entry.term):
+            if not self.directory.term_matches_at(entry.base, entry.term):
                 raise self._copy_mismatch_error(
                     f"has term {entry.term} at log position {entry.base}"
                 )
@@ -505,6 +507,6 @@ class Segment:
     def _copy_mismatch_error(self, detail: str) -> LogCorrupt:
         return LogCorrupt(
             self.directory.identity.group_id,
-            self._staged_path,
+            self._repair_copy_path,
             f"the copy of [{self.base}, {self.end}), {self.size} bytes, {detail}",
         )

@@ -14,7 +14,7 @@ from streamlog.storage.segments.log_state import LogState
 from streamlog.storage.segments.segment_file import (
     SEGMENT_SUFFIX,
     SegmentIdentity,
-    check_frame_belongs,
+    check_frame_belongs_to_log,
     file_name,
 )
 from streamlog.storage.segments.segment_resources import SegmentResources, SettingsSource
@@ -50,7 +50,7 @@ class SegmentDirectory:
         """Whether the log is closed. Missing files then do not count as damage."""
         self.obsolete_files: dict[str, None] = {}
         """Names of files to remove before anything is written."""
-        self.names_changed = False
+        self.needs_directory_sync = False
         """Whether files were created or removed since the last `sync`."""
         self.unsynced_files: dict[str, None] = {}
         """Names of files that were written since the last `sync`."""
@@ -64,7 +64,7 @@ class SegmentDirectory:
         await self.resources.files.forget(path)
         try:
             await self.resources.disk.remove(path)
-            self.names_changed = True
+            self.needs_directory_sync = True
         except FileNotFoundError:
             pass
         self.unsynced_files.pop(name, None)
@@ -78,11 +78,11 @@ class SegmentDirectory:
         self.unsynced_files = (
             self.unsynced_files or {}
         )  # A dict that was emptied keeps its former size.
-        if self.names_changed:
+        if self.needs_directory_sync:
             await self.resources.disk.sync_directory(self.path)
-            self.names_changed = False
+            self.needs_directory_sync = False
 
-    def has_entry(self, offset: int, term: int) -> bool:
+    def term_matches_at(self, offset: int, term: int) -> bool:
         """Return whether the log's entry at `offset` has this term. Return True if its term is not known.
 
         In Raft, two entries with the same offset and term are identical.
@@ -95,7 +95,7 @@ class SegmentDirectory:
         `position` is the byte position to name in the error.
         """
         base, _ = header.raft_positions()
-        if not self.has_entry(base, header.term):
+        if not self.term_matches_at(base, header.term):
             known = self.state.term_of(base)
             raise CorruptFrame(position, f"is of term {header.term}, not {known}")
 
@@ -104,7 +104,7 @@ class SegmentDirectory:
 
         `position` is the byte position to name in the error.
         """
-        check_frame_belongs(header, self.identity, base, position)
+        check_frame_belongs_to_log(header, self.identity, base, position)
         self.check_term(header, position)
 
     def report_damage(self, base: int, end: int, where: str, detail: str) -> LogCorrupt:

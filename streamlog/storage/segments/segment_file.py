@@ -134,7 +134,7 @@ def check_identity(path: str, info: SegmentInfo, identity: SegmentIdentity, base
         raise DamagedFile(path, f"begins at log position {info.base_offset}, its name says {base}")
 
 
-def check_frame_belongs(
+def check_frame_belongs_to_log(
     header: BatchHeader, identity: SegmentIdentity, base: int, position: int
 ) -> None:
     """Raise CorruptFrame, at `position`, unless the frame belongs to this log and begins at `base`.

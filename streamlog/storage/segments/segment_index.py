@@ -69,11 +69,11 @@ class SegmentIndex:
     """
 
     __slots__ = (
-        "_interval",
+        "_interval_bytes",
         "crcs",
+        "last_range_crc",
         "max_timestamp_ms",
         "offsets",
-        "open_crc",
         "positions",
         "sealed",
         "time_offsets",
@@ -81,13 +81,13 @@ class SegmentIndex:
     )
 
     def __init__(self, base: int, first_position: int, info_crc: int, interval: int) -> None:
-        self._interval = interval
+        self._interval_bytes = interval
         self.offsets = array("Q", (base,))
         self.positions = array("I", (first_position,))
         self.crcs = array("I", (info_crc,))
         self.timestamps = array("q")
         self.time_offsets = array("Q")
-        self.open_crc = 0
+        self.last_range_crc = 0
         """CRC32C of the range that is not closed yet."""
         self.max_timestamp_ms = NO_TIMESTAMP
         self.sealed = False
@@ -103,12 +103,12 @@ class SegmentIndex:
         `timestamp_ms` is the largest timestamp in the frame, or None if the frame has no records.
         """
         begun = self.positions[-1]
-        if position != begun and position - begun + len(frame) > self._interval:
+        if position != begun and position - begun + len(frame) > self._interval_bytes:
             self._close_range(base, position)
-        if len(frame) > self._interval:
-            self.open_crc = extend_checksum(self.open_crc, frame)
+        if len(frame) > self._interval_bytes:
+            self.last_range_crc = extend_checksum(self.last_range_crc, frame)
         else:  # Reading a small frame costs less than another call.
-            self.open_crc = google_crc32c.extend(self.open_crc, frame)
+            self.last_range_crc = google_crc32c.extend(self.last_range_crc, frame)
         if timestamp_ms is not None and timestamp_ms > self.max_timestamp_ms:
             self.max_timestamp_ms = timestamp_ms
             if self.time_offsets and self.time_offsets[-1] == self.offsets[-1]:
@@ -125,7 +125,7 @@ class SegmentIndex:
         self.sealed = False
         keep = max(1, bisect_left(self.positions, position))
         del self.offsets[keep:], self.positions[keep:], self.crcs[keep:]
-        self.open_crc = open_crc
+        self.last_range_crc = open_crc
         risen_in = None
         while self.timestamps and self.timestamps[-1] > max_timestamp_ms:
             self.timestamps.pop()
@@ -151,7 +151,7 @@ class SegmentIndex:
         """Return the number of the last index entry at or below `offset`, where a read must begin."""
         return max(0, bisect_right(self.offsets, offset) - 1)
 
-    def find_time(self, timestamp_ms: int) -> int | None:
+    def find_offset_by_time(self, timestamp_ms: int) -> int | None:
         """Return the indexed offset from which to search for the first record at or after `timestamp_ms`.
 
         Return None if all records of the segment are older.
@@ -159,7 +159,7 @@ class SegmentIndex:
         found = bisect_left(self.timestamps, timestamp_ms)
         return self.time_offsets[found] if found < len(self.time_offsets) else None
 
-    def encode_offsets(self) -> bytes:
+    def encode_offset_index(self) -> bytes:
         """Return the content of a sealed segment's `.index` file."""
         head = self._encode_header(len(self.offsets))
         return (
@@ -169,7 +169,7 @@ class SegmentIndex:
             + _encode_column(self.crcs)
         )
 
-    def encode_times(self) -> bytes:
+    def encode_time_index(self) -> bytes:
         """Return the content of a sealed segment's `.timeindex` file."""
         head = self._encode_header(len(self.timestamps))
         return head + _encode_column(self.timestamps) + _encode_column(self.time_offsets)
@@ -184,8 +184,8 @@ class SegmentIndex:
     def _close_range(self, offset: int, position: int) -> None:
         self.offsets.append(offset)
         self.positions.append(position)
-        self.crcs.append(self.open_crc)
-        self.open_crc = 0
+        self.crcs.append(self.last_range_crc)
+        self.last_range_crc = 0
 
 
 def decode_index_header(path: str, content: bytes) -> IndexHeader:
@@ -225,8 +225,8 @@ def decode_index(path: str, offsets: bytes, times: bytes, interval: int) -> Segm
 
 async def save_index(disk: Disk, path: str, time_path: str, index: SegmentIndex) -> None:
     """Durably write a complete segment's `.index` and `.timeindex` files. Raises OSError."""
-    offsets = index.encode_offsets()
-    times = index.encode_times()
+    offsets = index.encode_offset_index()
+    times = index.encode_time_index()
     await write_sealed(disk, path, OFFSET_INDEX_MAGIC, INDEX_VERSION, offsets)
     await write_sealed(disk, time_path, TIME_INDEX_MAGIC, INDEX_VERSION, times)
 

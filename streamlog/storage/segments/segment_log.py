@@ -33,11 +33,11 @@ from replication.types import EntryMeta, LogPosition, Position, Term
 from streamlog.model.batch import BatchHeader, iterate_frames, read_header
 from streamlog.storage.segments.log_state import LogState, restore_log_state
 from streamlog.storage.segments.log_tail import LogTail, TailFrame
-from streamlog.storage.segments.orders import begins_segment
+from streamlog.storage.segments.orders import must_begin_segment
 from streamlog.storage.segments.retention import (
     RetentionPolicy,
     SegmentExtent,
-    is_active_segment_stale,
+    is_active_segment_due_to_roll,
 )
 from streamlog.storage.segments.saved_states import SavedLogStates
 from streamlog.storage.segments.segment import Segment
@@ -71,23 +71,23 @@ class SegmentLog:
         """Make a log without any segment. Use `create` or `log_recovery` to get a usable one."""
         self.directory = directory
         self.start = start
-        self.start_state: bytes | None = None
+        self.log_state_at_start: bytes | None = None
         """The serialized LogStateSnapshot of the prefix below `start`, or None if unknown."""
         self.segments: list[Segment] = []
         self.saved_states = SavedLogStates(directory)
         self.tail = LogTail(directory.resources.tail_memory)
-        self._bases: list[int] = []
-        self._trim_ends: list[int] = []
+        self._segment_base_offsets: list[int] = []
+        self._ends_of_segments_rolled_by_trim: list[int] = []
         """The ends of the segments that trims have closed."""
         self._appended_end: LogPosition | None = None
         """The log's end after the last append, or None if nothing was appended since a truncation."""
         self._lowest_truncation: SegmentCheckpoint | None = None
         """The lowest truncation since the latest `checkpoint` call began."""
-        self._write_limit = 0
+        self._write_end_offset = 0
         """The write in progress skips frames at or above this offset. Truncations lower it."""
-        self._may_have_cuts = True
+        self._may_need_file_truncation = True
         """False once all segments were seen to need no cut, so that writes need not visit them."""
-        self._before_first_cut = True
+        self._is_first_file_truncation = True
         """True until the first `cut_files`. Until then only leftovers from before the log was
         opened need cutting, so no truncation has to become durable first.
         """
@@ -128,7 +128,7 @@ class SegmentLog:
         assert frozen is not None
         if start.end > 0:
             log.saved_states.add(frozen)
-        log.start_state = frozen.serialize()
+        log.log_state_at_start = frozen.serialize()
         return log
 
     async def close(self) -> None:
@@ -191,7 +191,7 @@ class SegmentLog:
 
     def segment_of(self, offset: int) -> Segment:
         """Return the segment that holds `offset`, where start <= offset <= end."""
-        return self.segments[max(0, bisect_right(self._bases, offset) - 1)]
+        return self.segments[max(0, bisect_right(self._segment_base_offsets, offset) - 1)]
 
     # Appending.
 
@@ -200,12 +200,12 @@ class SegmentLog:
 
         A new segment begins before an entry that moves the log's start, so that every replica can
         remove the same files of deleted records. TRIM_SEGMENTS_MAX limits the number of such segments.
-        A new segment also begins if `orders.begins_segment` is true for the first frame.
+        A new segment also begins if `orders.must_begin_segment` is true for the first frame.
         """
         total = sum(map(len, frames))
-        moves_start = bool(entries) and entries[0].control and begins_segment(frames[0])
+        moves_start = bool(entries) and entries[0].control and must_begin_segment(frames[0])
         for entry in entries:
-            if entry.log_start is not None and self._claim_roll_for_trim(entry.log_start):
+            if entry.log_start is not None and self._reserve_segment_roll_for_trim(entry.log_start):
                 moves_start = True
         if self._must_roll(total, moves_start):
             self.roll()
@@ -241,7 +241,7 @@ class SegmentLog:
                     base,
                     end,
                     frame,
-                    index.open_crc,
+                    index.last_range_crc,
                     index.max_timestamp_ms,
                     state.apply(header, frame),
                 )
@@ -269,15 +269,19 @@ class SegmentLog:
         if self.segments:
             invariant(self.active.end == segment.base, "segments are contiguous")
         self.segments.append(segment)
-        self._bases.append(segment.base)
-        self._may_have_cuts = True
+        self._segment_base_offsets.append(segment.base)
+        self._may_need_file_truncation = True
 
-    def _claim_roll_for_trim(self, start: Position) -> bool:
+    def _reserve_segment_roll_for_trim(self, start: Position) -> bool:
         """Return whether a trim of the log may close the active segment, within TRIM_SEGMENTS_MAX.
 
         If so, count the segment against that limit.
         """
-        ends = self._trim_ends = [end for end in self._trim_ends if end > self._bases[0]]
+        ends = self._ends_of_segments_rolled_by_trim = [
+            end
+            for end in self._ends_of_segments_rolled_by_trim
+            if end > self._segment_base_offsets[0]
+        ]
         if len(ends) >= TRIM_SEGMENTS_MAX // (1 if start > self.active.base else 2):
             return False
         ends.append(self.active.end)
@@ -310,8 +314,8 @@ class SegmentLog:
             return
         self.directory.truncations += 1
         self._appended_end = None
-        self._may_have_cuts = True
-        self._write_limit = min(self._write_limit, end)
+        self._may_need_file_truncation = True
+        self._write_end_offset = min(self._write_end_offset, end)
         removed = self.tail.pop_from(end)
         for frame in removed:
             self.state.undo(frame.undo)
@@ -322,8 +326,8 @@ class SegmentLog:
         self.state.forget_aborted_below(self.start.end)
         self.saved_states.truncate(end)
         while self.active.base > end:
-            self.segments.pop().mark_obsolete()
-            self._bases.pop()
+            self.segments.pop().mark_files_for_removal()
+            self._segment_base_offsets.pop()
         cut = self.active
         cut.truncate(end, first)
         if cut.is_size_known:
@@ -337,11 +341,15 @@ class SegmentLog:
     @property
     def needs_cut(self) -> bool:
         """Whether a truncation has yet to be applied to the files, by `cut_files`, before a write."""
-        if self._may_have_cuts:
-            self._may_have_cuts = any(
+        if self._may_need_file_truncation:
+            self._may_need_file_truncation = any(
                 s.pending_cut_bytes is not None or not s.is_size_known for s in self.segments
             )
-        return self._may_have_cuts or bool(self.directory.obsolete_files) or not self.state.exact
+        return (
+            self._may_need_file_truncation
+            or bool(self.directory.obsolete_files)
+            or not self.state.exact
+        )
 
     async def cut_files(self) -> None:
         """Apply earlier `truncate` calls to the files, and rebuild the affected indexes and log state.
@@ -350,14 +358,14 @@ class SegmentLog:
         call. Raises LogCorrupt if damage hides the byte position at which a file must be cut. The call
         can be repeated after the repair.
         """
-        self._before_first_cut = False
+        self._is_first_file_truncation = False
         truncations_before = self.directory.truncations
         cuts = [(s, s.pending_cut_bytes) for s in self.segments if s.pending_cut_bytes is not None]
         inexact = [s for s in self.segments if not s.is_size_known]
         for name in list(self.directory.obsolete_files):
             await self.directory.remove(name)
         for segment, size in cuts:
-            await segment.cut_file(size)
+            await segment.truncate_file(size)
         for segment in inexact:
             while self.directory.truncations == truncations_before and not segment.is_size_known:
                 await segment.load_index()
@@ -365,7 +373,7 @@ class SegmentLog:
                 self.directory.truncations == truncations_before
                 and segment.pending_cut_bytes is not None
             ):
-                await segment.cut_file(segment.pending_cut_bytes)
+                await segment.truncate_file(segment.pending_cut_bytes)
         if not self.state.exact:
             await self._rebuild_state(truncations_before)
 
@@ -374,7 +382,7 @@ class SegmentLog:
         directory = self.directory
         if directory.truncations != truncations_before:
             return
-        first = self.tail.first_unwritten
+        first = self.tail.oldest_unwritten_frame
         try:
             state, end = await self.state_at(first.base if first is not None else self.active.end)
         except (OffsetOutOfRange, LogCorrupt):
@@ -391,18 +399,18 @@ class SegmentLog:
 
     # Writing.
 
-    async def write_pending(self) -> None:
+    async def write_pending_frames(self) -> None:
         """Write the frames that are only in memory to the segment files, in order, without an fsync.
 
         Frames that are appended or truncated during the call are left out.
         """
-        self._write_limit = self.active.end
+        self._write_end_offset = self.active.end
         if self.needs_cut:
-            invariant(self._before_first_cut, "files are cut before they are written again")
+            invariant(self._is_first_file_truncation, "files are cut before they are written again")
             await self.cut_files()
         tail = self.tail
         while run := tail.next_frames_to_write(
-            self._write_limit, WRITE_BYTES_MAX, WRITE_BUFFERS_MAX
+            self._write_end_offset, WRITE_BYTES_MAX, WRITE_BUFFERS_MAX
         ):
             segment = self.segment_of(run[0].base)
             invariant(segment.base == run[0].segment_base, "a frame's segment is the one it names")
@@ -413,7 +421,7 @@ class SegmentLog:
 
     async def write_and_sync(self) -> None:
         """Write the pending frames and fsync them, including new directory entries."""
-        await self.write_pending()
+        await self.write_pending_frames()
         await self.directory.sync()
 
     async def checkpoint(self) -> SegmentCheckpoint:
@@ -424,7 +432,7 @@ class SegmentLog:
         """
         self._lowest_truncation = None
         target = self._checkpoint_at_end()
-        await self.write_pending()
+        await self.write_pending_frames()
         await self.directory.sync()
         await self.saved_states.save_pending()
         await self._save_indexes()
@@ -435,7 +443,7 @@ class SegmentLog:
         for segment in self.segments[:-1]:
             if segment.index_saved or segment.index is None or not segment.is_size_known:
                 continue
-            first = self.tail.first_unwritten
+            first = self.tail.oldest_unwritten_frame
             if first is not None and segment.end > first.base:
                 break  # It rolled meanwhile. An index is saved only after its segment is written.
             await segment.save_index()
@@ -491,7 +499,7 @@ class SegmentLog:
             limit = self._check_range(start, end, first)
             if start >= limit:
                 return b""
-            first_in_memory = self.tail.first if from_memory else self.tail.first_unwritten
+            first_in_memory = self.tail.first if from_memory else self.tail.oldest_unwritten_frame
             if first_in_memory is not None and start >= first_in_memory.base:
                 return self._read_from_tail(start, limit, max_bytes) if from_memory else b""
             segment = self.segment_of(start)
@@ -513,7 +521,9 @@ class SegmentLog:
 
     # The start.
 
-    async def extents(self, policy: RetentionPolicy, now_ms: int) -> list[SegmentExtent]:
+    async def extents_for_retention(
+        self, policy: RetentionPolicy, now_ms: int
+    ) -> list[SegmentExtent]:
         """Return each segment's end, size and age, for retention. Return [] if the log changes meanwhile.
 
         This also closes the active segment if it is too old or all its records have expired, so that it
@@ -531,7 +541,7 @@ class SegmentLog:
         if not extents or extents[-1].end != active.end:
             return []
         age_ms = self.directory.settings().segment_age_ms
-        if active.end > active.base and is_active_segment_stale(
+        if active.end > active.base and is_active_segment_due_to_roll(
             extents[-1], policy, age_ms, now_ms
         ):
             self.roll()
@@ -551,13 +561,13 @@ class SegmentLog:
         assert frozen is not None
         start_state = frozen.serialize()
         await self.saved_states.save(boundary, start_state)
-        self.start_state = start_state
+        self.log_state_at_start = start_state
         former_start = self.start.end
         self.start = self.position_at(boundary)
         self.directory.truncations += 1
         self.state.forget_below(boundary)
         dropped = [s for s in self.segments[:-1] if s.end <= boundary]
-        del self.segments[: len(dropped)], self._bases[: len(dropped)]
+        del self.segments[: len(dropped)], self._segment_base_offsets[: len(dropped)]
         for segment in dropped:
             self.directory.resources.indexes.forget(segment)
         for segment in dropped:
@@ -570,11 +580,11 @@ class SegmentLog:
         `end` must be the log's start.
         """
         invariant(end == self.start.end, "the state is kept for the start", end=end)
-        if self.start_state is None:
+        if self.log_state_at_start is None:
             raise LogCorrupt(
                 self.directory.identity.group_id, f"log position {end}", "no log state of the start"
             )
-        return self.start_state
+        return self.log_state_at_start
 
     async def state_at(self, offset: int) -> tuple[LogState, int]:
         """Return the `LogState` at the last batch boundary at or below `offset`, and that boundary.
@@ -584,8 +594,8 @@ class SegmentLog:
         """
         first = self.segments[0].base
         state, end = await self.saved_states.load_newest(first, offset) or (LogState(), 0)
-        if end < first and self.start_state and self.start.end <= offset:
-            state, end = restore_log_state(self.start_state, "the log state of the start")
+        if end < first and self.log_state_at_start and self.start.end <= offset:
+            state, end = restore_log_state(self.log_state_at_start, "the log state of the start")
         if end < first:
             raise LogCorrupt(
                 self.directory.identity.group_id,
@@ -620,7 +630,7 @@ class SegmentLog:
         if segment is self.active:
             self.roll()
         if not self.needs_cut:
-            await self.write_pending()
+            await self.write_pending_frames()
         return segment if self._is_repairable(segment) else None
 
     async def finish_repair(self, segment: Segment, size: int) -> bool:
@@ -630,9 +640,9 @@ class SegmentLog:
         of the files.
         """
         if not self._is_repairable(segment):
-            await segment.remove_staged_copy()
+            await segment.remove_repair_copy()
             return False
-        await segment.replace_by_copy(size)
+        await segment.replace_with_repair_copy(size)
         return True
 
     def _is_repairable(self, segment: Segment) -> bool:

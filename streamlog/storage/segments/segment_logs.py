@@ -20,7 +20,7 @@ from typing import Final
 from replication.errors import LogCorrupt
 from replication.ports import Disk
 from replication.types import GroupCreation, GroupId, LogPosition, Position, Term
-from streamlog.storage.entry_codec import BatchEntryCodec, topic_identity
+from streamlog.storage.entry_codec import BatchEntryCodec, topic_id_for_frames
 from streamlog.storage.sealed_file import DamagedFile
 from streamlog.storage.segments.log_recovery import open_log
 from streamlog.storage.segments.segment_directory import SegmentDirectory
@@ -59,7 +59,7 @@ class SegmentLogFactory:
     def identity(self, creation: GroupCreation) -> SegmentIdentity:
         """Return the identity in the header of each of the group's segment files."""
         return SegmentIdentity(
-            self.cluster_id, topic_identity(creation), creation.partition, creation.group_id
+            self.cluster_id, topic_id_for_frames(creation), creation.partition, creation.group_id
         )
 
     async def create(
@@ -91,7 +91,7 @@ class SegmentLogFactory:
             self.resources, path, self.identity(creation), settings, creation.slot_bits
         )
 
-    async def checkpoint_below(
+    async def find_checkpoint_at(
         self,
         creation: GroupCreation,
         directory: str,
@@ -173,7 +173,7 @@ def parse_group_directory(name: str) -> GroupId | None:
         return None
 
 
-def names_of_other_copies(names: Sequence[str], generation: int) -> list[str]:
+def names_of_other_generations(names: Sequence[str], generation: int) -> list[str]:
     """Return the entries of a Raft group's directory that do not belong to its log of this generation.
 
     They are left from logs that a snapshot install has replaced, or from unfinished installs. `names`

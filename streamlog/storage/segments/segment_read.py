@@ -105,7 +105,7 @@ def extract_frames(
     return _select_frames(data, start, end, max_bytes)
 
 
-def extract_before_damage(
+def extract_frames_before_damage(
     plan: ReadPlan,
     data: bytes,
     start: int,

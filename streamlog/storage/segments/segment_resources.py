@@ -10,7 +10,7 @@ from typing import Final, Protocol
 from replication.ports import Clock, ComputeWorker, Disk
 from streamlog.storage.damage import DamageReports
 from streamlog.storage.segments.file_cache import OPEN_FILES_MAX, FileCache
-from streamlog.storage.segments.log_tail import TAIL_BYTES_MAX, TailMemory
+from streamlog.storage.segments.log_tail import TAIL_BYTES_MAX, TailMemoryBudget
 from streamlog.storage.segments.orders import LogsToClean
 from streamlog.storage.segments.segment_index import SegmentIndex
 from streamlog.storage.tier.cache import RemoteCache
@@ -42,7 +42,7 @@ SettingsSource = Callable[[], SegmentSettings]
 """Returns the current settings of one log."""
 
 
-class IndexOwner(Protocol):
+class IndexedSegment(Protocol):
     """A segment as `IndexCache` sees it: the cache evicts the segment's index by setting it to None."""
 
     index: SegmentIndex | None
@@ -55,27 +55,27 @@ class IndexCache:
     def __init__(self, limit_bytes: int = INDEX_BYTES_MAX) -> None:
         self.limit_bytes = limit_bytes
         self.used_bytes = 0
-        self._sizes: OrderedDict[int, tuple[IndexOwner, int]] = OrderedDict()
+        self._segments_with_sizes: OrderedDict[int, tuple[IndexedSegment, int]] = OrderedDict()
 
-    def touch(self, segment: IndexOwner) -> None:
+    def touch(self, segment: IndexedSegment) -> None:
         """Note that a segment's index was loaded or used, and evict others if the cache is full."""
         key = id(segment)
         if segment.index is None or not segment.index_saved:
             return
-        if key in self._sizes:
-            self._sizes.move_to_end(key)
+        if key in self._segments_with_sizes:
+            self._segments_with_sizes.move_to_end(key)
             return
         size = segment.index.size_bytes
-        self._sizes[key] = (segment, size)
+        self._segments_with_sizes[key] = (segment, size)
         self.used_bytes += size
-        while self.used_bytes > self.limit_bytes and len(self._sizes) > 1:
-            _, (oldest, freed) = self._sizes.popitem(last=False)
+        while self.used_bytes > self.limit_bytes and len(self._segments_with_sizes) > 1:
+            _, (oldest, freed) = self._segments_with_sizes.popitem(last=False)
             self.used_bytes -= freed
             oldest.index = None
 
-    def forget(self, segment: IndexOwner) -> None:
+    def forget(self, segment: IndexedSegment) -> None:
         """Stop tracking a segment's index, because the segment was removed or its index has changed."""
-        _, size = self._sizes.pop(id(segment), (segment, 0))
+        _, size = self._segments_with_sizes.pop(id(segment), (segment, 0))
         self.used_bytes -= size
 
 
@@ -86,7 +86,7 @@ class SegmentResources:
     disk: Disk
     clock: Clock
     files: FileCache
-    tail_memory: TailMemory
+    tail_memory: TailMemoryBudget
     indexes: IndexCache
     damage: DamageReports
     logs_to_clean: LogsToClean
@@ -109,7 +109,7 @@ class SegmentResources:
             disk,
             clock,
             FileCache(disk, open_files_max),
-            TailMemory(tail_bytes_max),
+            TailMemoryBudget(tail_bytes_max),
             IndexCache(index_bytes_max),
             DamageReports(),
             LogsToClean(),

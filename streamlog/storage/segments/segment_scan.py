@@ -30,7 +30,7 @@ from streamlog.storage.segments.segment_file import (
     SEGMENT_INFO_BYTES,
     SegmentIdentity,
     SegmentInfo,
-    check_frame_belongs,
+    check_frame_belongs_to_log,
     check_identity,
     decode_segment_info,
 )
@@ -93,7 +93,7 @@ async def scan_segment(
                 raise UnknownVersion(
                     path, header.format_and_flags & VERSION_MASK, NEWEST_FORMAT_VERSION
                 )
-            check_frame_belongs(header, identity, end, at)
+            check_frame_belongs_to_log(header, identity, end, at)
             has_records = header.record_count and not header.format_and_flags & CONTROL
             index.append(end, begin + at, frame, header.max_timestamp_ms if has_records else None)
             if visit is not None:

@@ -39,7 +39,9 @@ async def find_timestamp(
             at = max(at, log.start.end)
             continue
         segment_end = Position(segment.end)
-        begin = segment.index.find_time(timestamp_ms) if segment.index is not None else None
+        begin = (
+            segment.index.find_offset_by_time(timestamp_ms) if segment.index is not None else None
+        )
         if begin is not None:
             found = await find_record(
                 log, max(at, Position(begin)), min(end, segment_end), timestamp_ms

@@ -94,11 +94,11 @@ class LogTransactions:
         }
         return _build_transactions(self.open, aborted)
 
-    def aborted_ends(self) -> Iterator[Position]:
+    def abort_marker_positions(self) -> Iterator[Position]:
         """Yield the positions of all abort markers, in no particular order."""
         return (each.end for ranges in self.aborted.values() for each in ranges)
 
-    def hide_aborted(self, frames: bytes) -> bytes:
+    def hide_aborted_records(self, frames: bytes) -> bytes:
         """Return frames of the Raft log, with each aborted batch replaced by a batch without records."""
         pieces: list[bytes] = []
         copied = 0

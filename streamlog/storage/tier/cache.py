@@ -32,7 +32,7 @@ PIECE_BYTES_MIN: Final = 1 << 10
 _PieceT = TypeVar("_PieceT")
 
 
-class NotLoaded(Exception):
+class TierCacheMiss(Exception):
     """A catalog, index or block is not in the cache yet.
 
     The exception's argument is the cache key. See `RemoteCache.call_when_loaded`.
@@ -69,15 +69,15 @@ class RemoteCache:
         self._catalogs_and_indexes = _LruCache(limit_bytes // 3)
         """Catalogs and indexes are kept apart, so that a stream of blocks cannot push them out."""
         self._blocks = _LruCache(limit_bytes - limit_bytes // 3)
-        self._loads: dict[Hashable, int] = {}
+        self._running_loads: dict[Hashable, int] = {}
         """The pieces that are being loaded, each with the number of blocks that it counts as."""
         self._failures: dict[Hashable, StoreFailed] = {}
         self._waiters: dict[Hashable, dict[Callable[[], None], None]] = {}
-        self._waiting_for_room: dict[Callable[[], None], None] = {}
-        self._readers: dict[Hashable, None] = {}
+        self._waiters_for_load_slot: dict[Callable[[], None], None] = {}
+        self._recently_read_partitions: dict[Hashable, None] = {}
         """The partitions that were read since the last check for idleness."""
-        self._is_used = False
-        self._timer: asyncio.TimerHandle | None = None
+        self._was_recently_used = False
+        self._idle_timer: asyncio.TimerHandle | None = None
         # Only a defect can escape a load, and the owner then ends the node.
         self._tasks = TaskOwner(lambda _: None)
 
@@ -93,39 +93,41 @@ class RemoteCache:
 
         `load` returns the value and its size in memory.
         """
-        self._is_used = True
+        self._was_recently_used = True
         for lru in (self._catalogs_and_indexes, self._blocks):
             if key in lru.pieces:
                 lru.pieces.move_to_end(key)
                 return cast("_PieceT", lru.pieces[key][0])
         if (failure := self._failures.get(key)) is not None:
             raise type(failure)(*failure.args)
-        if key not in self._loads and sum(self._loads.values()) < LOADS_MAX:
-            self._loads[key] = blocks
+        if key not in self._running_loads and sum(self._running_loads.values()) < LOADS_MAX:
+            self._running_loads[key] = blocks
             self._tasks.start(self._load(key, load), "read from the object store")
-        raise NotLoaded(key)
+        raise TierCacheMiss(key)
 
-    def call_when_loaded(self, miss: NotLoaded, wake: Callable[[], None]) -> None:
+    def call_when_loaded(self, miss: TierCacheMiss, wake: Callable[[], None]) -> None:
         """Call `wake` once, when a `get` that raised `miss` is worth repeating.
 
         That is when the value's load has ended or, if too many loads were running, when one may begin.
         """
         (key,) = miss.args
         waiters = (
-            self._waiters.setdefault(key, {}) if key in self._loads else self._waiting_for_room
+            self._waiters.setdefault(key, {})
+            if key in self._running_loads
+            else self._waiters_for_load_slot
         )
         waiters[wake] = None
 
     def read_ahead_bytes(self, reader: Hashable) -> int:
         """Return how many bytes one partition may read ahead, as its share of the block cache."""
-        self._readers[reader] = None
-        return self._blocks.limit_bytes // (3 * len(self._readers))
+        self._recently_read_partitions[reader] = None
+        return self._blocks.limit_bytes // (3 * len(self._recently_read_partitions))
 
     def lacks_block(self, key: Hashable) -> bool:
         """Return whether a block is neither cached nor being loaded."""
-        return key not in self._blocks.pieces and key not in self._loads
+        return key not in self._blocks.pieces and key not in self._running_loads
 
-    def load_ahead(
+    def prefetch_blocks(
         self, keys: Sequence[Hashable], load: Callable[[], Awaitable[list[bytes]]]
     ) -> None:
         """Begin to load several uncached blocks with one request, unless too many loads are running."""
@@ -133,11 +135,11 @@ class RemoteCache:
         async def work() -> None:
             with suppress(StoreFailed):  # A reader that gets there asks for its own block.
                 for key, frames in zip(keys, await load(), strict=True):
-                    self._cache_piece(key, frames, len(frames))
+                    self._add_to_cache(key, frames, len(frames))
             self._on_loads_ended(keys)
 
-        if sum(self._loads.values()) + len(keys) <= READ_AHEAD_LOADS_MAX:
-            self._loads |= dict.fromkeys(keys, 1)
+        if sum(self._running_loads.values()) + len(keys) <= READ_AHEAD_LOADS_MAX:
+            self._running_loads |= dict.fromkeys(keys, 1)
             self._tasks.start(work(), "read ahead in the object store")
 
     def drop_blocks(self) -> None:
@@ -147,42 +149,44 @@ class RemoteCache:
     async def stop(self) -> None:
         """Cancel the running reads from the object store."""
         await self._tasks.stop()
-        if self._timer is not None:
-            self._timer.cancel()
+        if self._idle_timer is not None:
+            self._idle_timer.cancel()
 
     async def _load(self, key: Hashable, load: Callable[[], Awaitable[tuple[object, int]]]) -> None:
         try:
-            self._cache_piece(key, *await load())
+            self._add_to_cache(key, *await load())
         except StoreFailed as failure:
             self._failures[key] = type(failure)(*failure.args)  # The traceback holds the bytes.
             asyncio.get_running_loop().call_later(FAILURE_CACHED_S, self._failures.pop, key)
         self._on_loads_ended([key])
 
-    def _cache_piece(self, key: Hashable, piece: object, size_bytes: int) -> None:
+    def _add_to_cache(self, key: Hashable, piece: object, size_bytes: int) -> None:
         lru = self._blocks if isinstance(piece, bytes) else self._catalogs_and_indexes
         lru.put(key, piece, max(size_bytes, PIECE_BYTES_MIN))
-        self._is_used = True
-        self._timer = self._timer or asyncio.get_running_loop().call_later(
+        self._was_recently_used = True
+        self._idle_timer = self._idle_timer or asyncio.get_running_loop().call_later(
             IDLE_CHECK_INTERVAL_S, self._clear_if_idle
         )
 
     def _on_loads_ended(self, keys: Sequence[Hashable]) -> None:
         for key in keys:
-            del self._loads[key]
+            del self._running_loads[key]
             for wake in self._waiters.pop(key, ()):
                 wake()
         # Some of these readers may have left, so the last load wakes them all.
-        room = max(0, LOADS_MAX - sum(self._loads.values())) if self._loads else None
-        for wake in list(islice(self._waiting_for_room, room)):
-            del self._waiting_for_room[wake]
+        room = (
+            max(0, LOADS_MAX - sum(self._running_loads.values())) if self._running_loads else None
+        )
+        for wake in list(islice(self._waiters_for_load_slot, room)):
+            del self._waiters_for_load_slot[wake]
             wake()
 
     def _clear_if_idle(self) -> None:
-        self._timer = None
-        self._readers = {}
-        if self._is_used or self._loads:
-            self._is_used = False
-            self._timer = asyncio.get_running_loop().call_later(
+        self._idle_timer = None
+        self._recently_read_partitions = {}
+        if self._was_recently_used or self._running_loads:
+            self._was_recently_used = False
+            self._idle_timer = asyncio.get_running_loop().call_later(
                 IDLE_CHECK_INTERVAL_S, self._clear_if_idle
             )
         else:

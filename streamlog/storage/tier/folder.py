@@ -49,15 +49,17 @@ class TierStore:
         self.location = store.location if store is not None else ""
         """The store's URL or path, or "" if the node has none."""
         self.read_bytes = self.written_bytes = self.failures = 0
-        self._request_starts_s: list[float] = []
+        self._request_start_times_s: list[float] = []
         """When each running request began, oldest first."""
-        self._slow_s = self._slow_until_s = 0.0
+        self._last_slow_request_s = self._report_slow_until_s = 0.0
 
     def slow_request_ms(self) -> int:
         """Return the duration of a slow request to the object store that is running or recent, or 0."""
         now_s = self._now_s()
-        running_s = now_s - self._request_starts_s[0] if self._request_starts_s else 0.0
-        longest_s = max(running_s, self._slow_s if now_s < self._slow_until_s else 0.0)
+        running_s = now_s - self._request_start_times_s[0] if self._request_start_times_s else 0.0
+        longest_s = max(
+            running_s, self._last_slow_request_s if now_s < self._report_slow_until_s else 0.0
+        )
         return round(1_000 * longest_s) if longest_s >= SLOW_REQUEST_S else 0
 
     @asynccontextmanager
@@ -65,7 +67,7 @@ class TierStore:
         """Provide the object store to a `with` block that makes one request, which gets a time limit."""
         if self._store is None:
             raise StoreFailed(NO_STORE_MESSAGE)
-        self._request_starts_s.append(began_s := self._now_s())
+        self._request_start_times_s.append(began_s := self._now_s())
         try:
             async with asyncio.timeout(REQUEST_TIMEOUT_S):
                 yield self._store
@@ -77,9 +79,12 @@ class TierStore:
             self.failures += 1
             raise
         finally:
-            self._request_starts_s.remove(began_s)
+            self._request_start_times_s.remove(began_s)
             if (taken_s := self._now_s() - began_s) >= SLOW_REQUEST_S:
-                self._slow_s, self._slow_until_s = taken_s, self._now_s() + SLOW_REPORTED_FOR_S
+                self._last_slow_request_s, self._report_slow_until_s = (
+                    taken_s,
+                    self._now_s() + SLOW_REPORTED_FOR_S,
+                )
 
     def _now_s(self) -> float:
         return self._clock.monotonic_ms() / 1_000

@@ -142,7 +142,7 @@ class ParsedObjectName(NamedTuple):
     """The object's end offset, or None for a catalog and for the leftover of a failed write."""
 
 
-def parse_name(name: str) -> ParsedObjectName | None:
+def parse_object_name(name: str) -> ParsedObjectName | None:
     """Return the stamp and the end offset in an object's name, or None if the name has another format."""
     if (found := _NAME.fullmatch(name)) is None:
         return None

@@ -28,7 +28,7 @@ from streamlog.storage.segments.segment_index import NO_TIMESTAMP
 from streamlog.storage.segments.segment_log import SegmentLog
 from streamlog.storage.segments.time_lookup import find_in_frames
 from streamlog.storage.tier.blocks import BLOCK_BYTES, erasure_rules, filter_block, frames_from
-from streamlog.storage.tier.cache import NotLoaded, RemoteCache
+from streamlog.storage.tier.cache import RemoteCache, TierCacheMiss
 from streamlog.storage.tier.folder import ObjectDamaged, TierFolder
 from streamlog.storage.tier.formats import (
     ENTRY_BYTES,
@@ -81,14 +81,16 @@ class TierReader:
         self._cache = cache
         self._creation = creation
         self._log = log
-        self._orders: Sequence[CleaningOrder] = log.state.orders
+        self._cleaning_orders: Sequence[CleaningOrder] = log.state.orders
         self._cleaned_end = cleaned_end
         self._clock = log.directory.resources.clock
         self._folder = TierFolder(cache.store, creation.topic_id, creation.partition)
         self._failure: ReadFailure | None = None
         # With these, a reader advances even if the catalogs of all partitions exceed the cache.
-        self._catalog_parts: deque[tuple[TierStamp, TierCatalog]] = deque(maxlen=RECENT_PARTS_MAX)
-        self._indexes: deque[tuple[TierCatalogEntry, list[TierBlock]]] = deque(
+        self._recent_catalog_slices: deque[tuple[TierStamp, TierCatalog]] = deque(
+            maxlen=RECENT_PARTS_MAX
+        )
+        self._recent_indexes: deque[tuple[TierCatalogEntry, list[TierBlock]]] = deque(
             maxlen=RECENT_PARTS_MAX
         )
 
@@ -96,7 +98,7 @@ class TierReader:
     def failure(self) -> ReadFailure | None:
         """The latest failed read from the object store, or None if it is old or has since succeeded."""
         failure = self._failure
-        if failure is None or failure.offset < self._orders[-1].start:
+        if failure is None or failure.offset < self._cleaning_orders[-1].start:
             return None
         return failure if self._clock.monotonic_ms() - failure.last_ms < FORGET_AFTER_MS else None
 
@@ -104,7 +106,7 @@ class TierReader:
         """Return whether the records at the offset are cached. If not, call `wake` later to retry."""
         try:
             self._get_if_cached(offset, self._frames_at)
-        except NotLoaded as miss:
+        except TierCacheMiss as miss:
             self._cache.call_when_loaded(miss, wake)
             return False
         return True
@@ -113,7 +115,7 @@ class TierReader:
         """Read like `read`, or return None if that would have to wait for the store."""
         try:
             frames = self._get_if_cached(offset, self._frames_at)
-        except NotLoaded:
+        except TierCacheMiss:
             return None
         self._read_ahead(offset)
         return frames_from(frames, offset, max_bytes)
@@ -133,7 +135,7 @@ class TierReader:
             return None
         try:
             async with asyncio.timeout(LOOKUP_TIMEOUT_S):
-                while (offset := await self._skip_objects(offset, end, least_ms)) < end:
+                while (offset := await self._skip_older_objects(offset, end, least_ms)) < end:
                     _, block = await self._get_when_loaded(
                         offset, lambda at: next(self._blocks_from(at))
                     )
@@ -147,7 +149,7 @@ class TierReader:
             raise self._record_failure(offset, slow) from None
         return None
 
-    async def _skip_objects(self, offset: Offset, end: Offset, least_ms: int) -> Offset:
+    async def _skip_older_objects(self, offset: Offset, end: Offset, least_ms: int) -> Offset:
         """Skip the objects whose records are all older than `least_ms`, from `offset` on.
 
         Return the offset at which the search by time must continue, or `end` if all objects are
@@ -155,7 +157,7 @@ class TierReader:
         """
         if offset >= end:
             return end
-        near = await self._get_when_loaded(offset, self._catalog_part_at)
+        near = await self._get_when_loaded(offset, self._catalog_slice_at)
         if len(near) and near[near.index_of_offset(offset)].max_timestamp_ms >= least_ms:
             return offset
         catalog = await self._get_when_loaded(offset, self._cached_catalog)
@@ -171,7 +173,7 @@ class TierReader:
         while True:
             try:
                 return self._get_if_cached(offset, get)
-            except NotLoaded as miss:
+            except TierCacheMiss as miss:
                 self._cache.call_when_loaded(miss, (loaded := asyncio.Event()).set)
             await loaded.wait()
 
@@ -208,7 +210,7 @@ class TierReader:
         count = 0
         # Adjacent blocks have the same object, and the same number of present blocks before them.
         lacking: list[tuple[TierCatalogEntry, int, TierBlock]] = []
-        with suppress(NotLoaded, StoreFailed):
+        with suppress(TierCacheMiss, StoreFailed):
             for entry, block in islice(self._blocks_from(offset), 1, 1 + READ_AHEAD_BLOCKS):
                 if (room_bytes := room_bytes - block.size_bytes) < 0:
                     break
@@ -219,10 +221,10 @@ class TierReader:
             for (entry, _), adjacent in groupby(lacking, key=lambda each: each[:2]):
                 run = [block for _, _, block in adjacent]
                 keys = [self._block_cache_key(entry, block, erasures) for block in run]
-                cache.load_ahead(keys, partial(self._load_blocks, entry, run, erasures))
+                cache.prefetch_blocks(keys, partial(self._load_blocks, entry, run, erasures))
 
     def _erasures_to_apply(self) -> list[CleaningOrder]:
-        unerased = pending_tier_erasures(self._orders)
+        unerased = pending_tier_erasures(self._cleaning_orders)
         return [each for each in unerased if each.position <= self._cleaned_end()]
 
     def _block_cache_key(
@@ -259,7 +261,7 @@ class TierReader:
 
     @property
     def _tier(self) -> Tier:
-        tier = self._orders[-1].tier
+        tier = self._cleaning_orders[-1].tier
         assert tier is not None
         return tier
 
@@ -271,7 +273,7 @@ class TierReader:
         return frames
 
     def _blocks_from(self, offset: Offset) -> Iterator[tuple[TierCatalogEntry, TierBlock]]:
-        catalog = self._catalog_part_at(offset)
+        catalog = self._catalog_slice_at(offset)
         if (first := catalog.index_of_offset(offset)) == len(catalog) or offset < catalog[
             first
         ].base:
@@ -281,21 +283,21 @@ class TierReader:
             for block in index[bisect_right(index, offset, key=lambda each: each.end) :]:
                 yield entry, block
 
-    def _catalog_part_at(self, offset: Offset) -> TierCatalog:
-        for stamp, near in self._catalog_parts:
+    def _catalog_slice_at(self, offset: Offset) -> TierCatalog:
+        for stamp, near in self._recent_catalog_slices:
             if (
                 stamp == self._tier.stamp
                 and near.index_of_offset(offset) < len(near)
                 and near[0].base <= offset
             ):
                 return near
-        return self._keep_catalog_part(self._tier.stamp, self._cached_catalog(offset), offset)
+        return self._remember_catalog_slice(self._tier.stamp, self._cached_catalog(offset), offset)
 
-    def _keep_catalog_part(
+    def _remember_catalog_slice(
         self, stamp: TierStamp, catalog: TierCatalog, offset: Offset
     ) -> TierCatalog:
         first = catalog.index_of_offset(offset)
-        self._catalog_parts.append(
+        self._recent_catalog_slices.append(
             (stamp, near := catalog.entries_between(first, first + CATALOG_PART_ENTRIES))
         )
         return near
@@ -308,7 +310,7 @@ class TierReader:
                 catalog = await self._folder.read_catalog(stamp)
             except StoreFailed as error:  # No record is lost, because the leader can rebuild it.
                 raise StoreFailed(str(error)) from None
-            self._keep_catalog_part(stamp, catalog, offset)
+            self._remember_catalog_slice(stamp, catalog, offset)
             return catalog, len(catalog.rows)
 
         blocks = 1 + self._tier.object_count * ENTRY_BYTES // BLOCK_BYTES
@@ -318,10 +320,10 @@ class TierReader:
         async def load() -> tuple[list[TierBlock], int]:
             decode = partial(decode_index, entry.name)
             _, index = await self._folder.get(entry.name, decode, 0, entry.index_bytes)
-            self._indexes.append((entry, index))
+            self._recent_indexes.append((entry, index))
             return index, INDEX_MEMORY_FACTOR * entry.index_bytes
 
-        kept = next((index for each, index in self._indexes if each == entry), None)
+        kept = next((index for each, index in self._recent_indexes if each == entry), None)
         return kept or self._cache.get((self._creation.group_id, entry), load)
 
     def _cached_frames(self, entry: TierCatalogEntry, block: TierBlock) -> bytes:

@@ -14,7 +14,7 @@ import pyarrow as pa
 import pyarrow.parquet
 
 from streamlog.client import Client, ClientError, SchemaUnknown, Split
-from streamlog.client.arrow.registered_values import ONLY_SCHEMAS, registry_mark_of
+from streamlog.client.arrow.registered_values import ONLY_SCHEMAS, registry_metadata_of
 from streamlog.client.arrow.values import ArrowLayout, InvalidValue, Values
 from streamlog.client.schemas.cache import SchemaCache
 from streamlog.model.command_failure import CommandFailed
@@ -50,17 +50,19 @@ async def export_topics(
         async with source.connect() as client:
             if state is None:
                 splits = await source.plan_splits(client, choices)
-                choose = _detect_value_form if chooses_form else AnalyticsSource.resolve_value_form
+                choose = (
+                    _detect_value_columns if chooses_form else AnalyticsSource.resolve_value_columns
+                )
                 values = await choose(source, client, splits)
                 state = ExportCheckpoint(partial.request, splits, _serialize_value_schema(values))
             else:
-                values = _resumed_value_form(source, state, chooses_form)
+                values = _value_columns_for_resume(source, state, chooses_form)
                 source.reporter.note(f"resuming after {format_count(state.records, 'record')}")
             reading = client.read_splits(state.splits)
             async with aclosing(
                 reading.iter_arrow(values, keep_invalid=source.keep_invalid)
             ) as batches:
-                suggests = chooses_form and not registry_mark_of(values)
+                suggests = chooses_form and not registry_metadata_of(values)
                 checked = _with_json_hint(batches, source.reporter) if suggests else batches
                 await _append_batches(checked, file_format, partial, state, source.reporter)
         state.result = partial.data.name
@@ -71,13 +73,13 @@ async def export_topics(
                 state.records,
                 source.reporter,
             )
-            state.result = partial.converted_path.name
+            state.result = partial.parquet_path.name
         partial.save_checkpoint(state)
     partial.move_to_destination(state.result)
     return state.records
 
 
-async def _detect_value_form(
+async def _detect_value_columns(
     source: AnalyticsSource, client: Client, splits: Sequence[Split]
 ) -> Values:
     """Return the Arrow schema of the values' fields if all have a registered schema, or else "bytes".
@@ -100,8 +102,8 @@ async def _detect_value_form(
         note(f"the values stay bytes, although they may have a registered schema: {error}")
         return "bytes"
     with suppress(InvalidValue, ValueError):
-        fields = await replace(source, values="schema").resolve_value_form(client, splits)
-        if registry_mark_of(fields) == ONLY_SCHEMAS:
+        fields = await replace(source, values="schema").resolve_value_columns(client, splits)
+        if registry_metadata_of(fields) == ONLY_SCHEMAS:
             note(
                 "the values have a registered schema, so each of its fields gets a column;"
                 " --values bytes exports them as they are stored"
@@ -136,12 +138,12 @@ def _serialize_value_schema(values: Values) -> str:
     return bytes(schema.serialize()).hex()
 
 
-def _resumed_value_form(
+def _value_columns_for_resume(
     source: AnalyticsSource, state: ExportCheckpoint, chooses_form: bool
 ) -> Values:
     """Return how a resumed export must decode values, so that it keeps the columns that it began with."""
     fields = pa.ipc.read_schema(pa.py_buffer(bytes.fromhex(state.fields)))
-    if source.needs_first_pass or (chooses_form and registry_mark_of(fields)):
+    if source.needs_first_pass or (chooses_form and registry_metadata_of(fields)):
         return fields
     if _serialize_value_schema(source.values) != state.fields:
         raise CommandFailed(
@@ -201,7 +203,7 @@ async def _convert_to_parquet(
         with (
             reporter.status() as status,
             # Given a name, pyarrow would take "12:00.parquet" for a URI.
-            partial.converted_path.open("wb") as file,
+            partial.parquet_path.open("wb") as file,
             pyarrow.parquet.ParquetWriter(file, schema, compression="zstd") as writer,
         ):
             while (group := await run_in_thread(lambda: next(groups, None))) is not None:
@@ -209,5 +211,5 @@ async def _convert_to_parquet(
                 written += len(group)
                 status.show(f"writing Parquet: {written:,} of {records:,} records")
     except BaseException:
-        partial.converted_path.unlink(missing_ok=True)  # It may be what filled the disk.
+        partial.parquet_path.unlink(missing_ok=True)  # It may be what filled the disk.
         raise

@@ -54,7 +54,7 @@ def encode(batch: pa.RecordBatch, file_format: str, *, is_first: bool) -> bytes:
             )
         pyarrow.csv.write_csv(table, sink, pyarrow.csv.WriteOptions(include_header=is_first))
     else:
-        sink.write("".join(_json_lines(batch)).encode())
+        sink.write("".join(_batch_as_json_lines(batch)).encode())
     return bytes(sink.getvalue())
 
 
@@ -93,7 +93,7 @@ def _text_columns(batch: pa.RecordBatch) -> Iterator[tuple[str, pa.Array]]:
         yield f"{name}_encoding", encodings
 
 
-def _json_lines(batch: pa.RecordBatch) -> Iterator[str]:
+def _batch_as_json_lines(batch: pa.RecordBatch) -> Iterator[str]:
     columns = {}
     for name, column in _text_columns(batch):
         if name == "timestamp":

@@ -58,7 +58,7 @@ class PartialExport:
         self._overwrite = overwrite
         self.folder = Path(f"{destination}.streamlog-partial")
         self.data = self.folder / "data"
-        self.converted_path = self.folder / "converted"
+        self.parquet_path = self.folder / "converted"
         self._checkpoint_path = self.folder / "checkpoint.json"
         self._new_checkpoint_path = self.folder / "checkpoint.new"
         self.checkpoint: ExportCheckpoint | None = None
@@ -132,7 +132,7 @@ class PartialExport:
             self._checkpoint_path,
             self._new_checkpoint_path,
             self.data,
-            self.converted_path,
+            self.parquet_path,
         ):
             path.unlink(missing_ok=True)
         self.checkpoint = None

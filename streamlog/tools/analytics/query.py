@@ -73,18 +73,18 @@ async def run_query(source: AnalyticsSource, sql: str, output: str, print_rows: 
             await _Query(source, client, database, sql).run(output, print_rows)
 
 
-class _Table:
+class _RescannableTable:
     """A table that DuckDB can scan repeatedly, through Arrow's PyCapsule interface."""
 
     def __init__(self, schema: pa.Schema, scan: Callable[[], Iterator[pa.RecordBatch]]) -> None:
         self._schema = schema
-        self._scan = scan
+        self._start_scan = scan
 
     def __arrow_c_schema__(self) -> object:
         return self._schema.__arrow_c_schema__()
 
     def __arrow_c_stream__(self, requested_schema: object = None) -> object:
-        reader = pa.RecordBatchReader.from_batches(self._schema, self._scan())
+        reader = pa.RecordBatchReader.from_batches(self._schema, self._start_scan())
         return reader.__arrow_c_stream__(requested_schema)
 
 
@@ -99,11 +99,11 @@ class _Query:
         self._database = database
         self._sql = sql
         self._loop = asyncio.get_running_loop()
-        self._tables: set[str] = set()
-        self._has_all_topics = False
-        self._scans: dict[Batches, asyncio.Future[pa.RecordBatch | None]] = {}
+        self._registered_topics: set[str] = set()
+        self._has_added_all_topics = False
+        self._open_scans: dict[Batches, asyncio.Future[pa.RecordBatch | None]] = {}
         """The open scans, each with its last request for a batch."""
-        self._failure: Exception | None = None
+        self._scan_error: Exception | None = None
         """The exception of a failed scan. DuckDB passes on only its text."""
 
     async def run(self, output: str, print_rows: PrintRows) -> None:
@@ -118,13 +118,13 @@ class _Query:
                 if result is not None and statement.type not in _SILENT_STATEMENT_TYPES:
                     await self._print_result(result, output, print_rows)
         except duckdb.Error as error:
-            raise self._failure or _to_command_failure(error) from None
+            raise self._scan_error or _to_command_failure(error) from None
         finally:
             # Closing waits for DuckDB's threads, which may wait for this loop.
             self._interrupt()
             await run_in_thread(self._database.close)
-            await asyncio.gather(*self._scans.values(), return_exceptions=True)
-            for batches in list(self._scans):
+            await asyncio.gather(*self._open_scans.values(), return_exceptions=True)
+            for batches in list(self._open_scans):
                 await batches.aclose()
 
     def _parse_statements(self) -> list[duckdb.Statement]:
@@ -149,7 +149,7 @@ class _Query:
                 return await run_in_thread(partial(self._database.sql, statement), self._interrupt)
             except duckdb.CatalogException as error:
                 missing = _MISSING_TABLE.search(str(error))
-                if missing is None or missing[1] in self._tables:
+                if missing is None or missing[1] in self._registered_topics:
                     raise
             await self._register_topic(missing[1])
 
@@ -157,7 +157,7 @@ class _Query:
         await self._refuse_ambiguous_name(topic)
         keep_invalid = self._source.keep_invalid
         splits = await self._source.plan_splits(self._client, [PartitionSelection(topic, None)])
-        values = await self._source.resolve_value_form(self._client, splits)
+        values = await self._source.resolve_value_columns(self._client, splits)
 
         def scan() -> Iterator[pa.RecordBatch]:
             batches = self._client.read_splits(splits).iter_arrow(values, keep_invalid=keep_invalid)
@@ -170,8 +170,8 @@ class _Query:
                 yield batch
 
         layout = ArrowLayout(values, keep_invalid)
-        self._database.register(topic, _Table(layout.schema, scan))
-        self._tables.add(topic)
+        self._database.register(topic, _RescannableTable(layout.schema, scan))
+        self._registered_topics.add(topic)
         for field, column in layout.renamed_fields.items():
             if self._sql_mentions(field) and not self._sql_mentions(column):
                 self._source.reporter.note(
@@ -188,9 +188,9 @@ class _Query:
 
         A topic that the SQL does not mention cannot be scanned, so it becomes an empty table.
         """
-        if self._has_all_topics:
+        if self._has_added_all_topics:
             return
-        self._has_all_topics = True
+        self._has_added_all_topics = True
         async with self._client.admin() as admin:
             topics = [each.name for each in await admin.list_topics()]
         if not topics:
@@ -207,12 +207,12 @@ class _Query:
                 continue
             taken[topic.lower()] = topic
             if self._sql_mentions(topic):
-                await self._register_or_defer_error(topic)
+                await self._register_even_if_unreadable(topic)
             else:
                 schema = await self._sampled_schema(topic) if with_fields else _BYTES_SCHEMA
                 self._database.from_arrow(schema.empty_table()).create(f'"{topic}"')
 
-    async def _register_or_defer_error(self, topic: str) -> None:
+    async def _register_even_if_unreadable(self, topic: str) -> None:
         """Register a topic as a table. An unreadable topic fails only when it is scanned."""
         try:
             await self._register_topic(topic)
@@ -220,11 +220,11 @@ class _Query:
             failure = error
 
             def scan() -> NoReturn:
-                self._failure = failure
+                self._scan_error = failure
                 raise failure
 
-            self._database.register(topic, _Table(_BYTES_SCHEMA, scan))
-            self._tables.add(topic)
+            self._database.register(topic, _RescannableTable(_BYTES_SCHEMA, scan))
+            self._registered_topics.add(topic)
 
     async def _sampled_schema(self, topic: str) -> pa.Schema:
         """Return a topic's columns, inferred if necessary from the last records of each partition."""
@@ -235,7 +235,7 @@ class _Query:
                     self._client, [PartitionSelection(topic, None)]
                 )
                 last = [replace(s, start=max(s.start, s.end - SAMPLE_RECORDS)) for s in splits]
-                values = await self._source.resolve_value_form(self._client, last)
+                values = await self._source.resolve_value_columns(self._client, last)
         except InvalidValue:
             return _BYTES_SCHEMA
         except (ClientError, CommandFailed, ModuleNotFoundError, ValueError) as error:
@@ -257,22 +257,22 @@ class _Query:
                 )
 
     async def _next_batch(self, batches: Batches) -> pa.RecordBatch | None:
-        self._scans[batches] = asyncio.ensure_future(anext(batches, None))
+        self._open_scans[batches] = asyncio.ensure_future(anext(batches, None))
         try:
-            return await self._scans[batches]
+            return await self._open_scans[batches]
         except Exception as error:
-            self._failure = error
+            self._scan_error = error
             raise
 
     def _interrupt(self) -> None:
         self._database.interrupt()
-        for request in self._scans.values():
+        for request in self._open_scans.values():
             request.cancel()
 
     async def _print_result(
         self, result: duckdb.DuckDBPyRelation, output: str, print_rows: PrintRows
     ) -> None:
-        batches = text_rows(result, output)
+        batches = result_rows_as_text(result, output)
         is_first = True
         try:
             while (
@@ -294,7 +294,9 @@ def _to_command_failure(error: duckdb.Error) -> CommandFailed:
     )
 
 
-def text_rows(result: duckdb.DuckDBPyRelation, output: str) -> Generator[list[Row], None, None]:
+def result_rows_as_text(
+    result: duckdb.DuckDBPyRelation, output: str
+) -> Generator[list[Row], None, None]:
     """Run the query, and yield its rows with each cell as text or JSON text. Raises duckdb.Error."""
     cells = []
     for number, kind in enumerate(map(str, result.types), 1):

@@ -11,7 +11,7 @@ from typing import Final
 from streamlog.client import Client, Split
 from streamlog.client.arrow.values import InvalidValue, Values
 from streamlog.client.log import LOG
-from streamlog.client.operate.places import offsets_at
+from streamlog.client.operate.places import resolve_position_to_offsets
 from streamlog.model.command_failure import CommandFailed
 from streamlog.model.position_specs import (
     PartitionSelection,
@@ -82,8 +82,10 @@ class AnalyticsSource:
         bounds = {pair: (log.start, log.end) for pair, log in logs.items()}
         check_offset_in_range(self.range.start, bounds)
         async with client.admin() as admin:
-            starts = await offsets_at(admin, client.consumer, self.range.start, bounds)
-            ends = await offsets_at(
+            starts = await resolve_position_to_offsets(
+                admin, client.consumer, self.range.start, bounds
+            )
+            ends = await resolve_position_to_offsets(
                 admin, client.consumer, self.range.until or PositionSpec("end"), bounds
             )
         splits = []
@@ -92,7 +94,7 @@ class AnalyticsSource:
             splits.append(replace(log, start=start, end=clamp_offset(ends[pair], (start, log.end))))
         return splits
 
-    async def resolve_value_form(self, client: Client, splits: Sequence[Split]) -> Values:
+    async def resolve_value_columns(self, client: Client, splits: Sequence[Split]) -> Values:
         """Return the `values` option, with "json" or "schema" replaced by an Arrow schema of the fields.
 
         Finding the fields takes an extra pass over the records of `splits`.

@@ -34,7 +34,7 @@ def needed_mailbox_topics(manifest: Manifest, state: State) -> list[SavedTopic]:
     return [each for each in manifest.topics if is_needed and each.topic.name == MAILBOXES_TOPIC]
 
 
-class SavedBacklogs:
+class SavedMqttBacklogs:
     """The backed-up messages that waited on disk for MQTT subscribers, kept in a temporary file.
 
     They are the records of the internal topic `__mailboxes`, and are looked up by partition and offset.
@@ -56,7 +56,7 @@ class SavedBacklogs:
                 self._batches.append(((partition, header.base_offset), place, size_bytes, header))
         self._file.flush()
 
-    def with_chunk_messages(self, piece: SavedPiece) -> SavedPiece:
+    def fill_in_backlog_messages(self, piece: SavedPiece) -> SavedPiece:
         """Return an item of saved MQTT state with the on-disk messages that it refers to filled in.
 
         An item without such references, which are called a chunk, is returned unchanged.
@@ -87,13 +87,13 @@ class SavedBacklogs:
 @asynccontextmanager
 async def load_saved_backlogs(
     repository: BackupRepository, topics: Sequence[SavedTopic]
-) -> AsyncIterator[SavedBacklogs]:
+) -> AsyncIterator[SavedMqttBacklogs]:
     """Download the backed-up MQTT backlogs into a temporary file, and yield them for lookups.
 
     `topics` comes from `needed_mailbox_topics`. Raises CommandFailed or StoreFailed.
     """
     with tempfile.SpooledTemporaryFile(1 << 20) as file:
-        backlogs = SavedBacklogs(file)
+        backlogs = SavedMqttBacklogs(file)
         partitions = [each for topic in topics for each in enumerate(topic.partitions)]
         for number, chunk in [
             (n, each) for n, partition in partitions for each in partition.chunks

@@ -15,7 +15,7 @@ from streamlog.client.connections.backoff import RetryBudget
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
 from streamlog.client.connections.connection import NodeConnection
 from streamlog.client.connections.leader_calls import LeaderRouter
-from streamlog.client.errors import from_wire, local_error
+from streamlog.client.errors import error_from_proto, local_error
 from streamlog.model.errors import Reason
 
 CUT_TIMEOUT_MS: Final = 300_000
@@ -111,7 +111,7 @@ class BackupClient:
             answer = await connection.unary(request, response, timeout_ms)
             if is_refused := answer.HasField("error"):
                 answer.error.message += f" (topic {topic})"
-            self.retry_cause = from_wire(answer.error) if is_refused else None
+            self.retry_cause = error_from_proto(answer.error) if is_refused else None
             return [answer]
 
         known = await self._metadata.topic(topic, partitions=request.partition + 1)

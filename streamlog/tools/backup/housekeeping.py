@@ -24,7 +24,7 @@ from streamlog.tools.backup.repository import (
     DATA,
     BackupDamaged,
     BackupRepository,
-    create_object,
+    create_object_if_absent,
     manifest_name,
     object_name,
     parts_of,
@@ -62,7 +62,7 @@ async def lock_location(
                     await store.put(name, content)
 
     # The lock is written like a manifest, so that a store refuses that before anything is copied.
-    if not await create_object(store, name, content):
+    if not await create_object_if_absent(store, name, content):
         note(
             f"{store.location} has no conditional writes, so only the lock keeps two backups apart;"
             " do not start two at the same time"
@@ -119,7 +119,7 @@ async def _wait_for_other_locks(store: ObjectStore, own: str, note: Callable[[st
 
 
 @asynccontextmanager
-async def hold_backup(
+async def protect_from_pruning(
     store: ObjectStore, number: int, reader: str, *, until_success: bool = False
 ) -> AsyncIterator[None]:
     """Protect a backup from pruning during the block, by writing a marker object to the store.
@@ -177,7 +177,7 @@ class BackupCatalog:
         self._repository = repository
         self._store = repository.store
         self._summaries: dict[int, BackupSummary] = {}
-        self._predecessors_at_sweep: dict[int, int] = {}
+        self._predecessors_at_last_prune: dict[int, int] = {}
         """For each backup, the number of the backup before it when unused data was last deleted."""
 
     async def summaries(self) -> list[BackupSummary]:
@@ -200,12 +200,12 @@ class BackupCatalog:
         """Delete interim backups, and those that are over `keep_ms` older than the newest.
 
         Return the numbers of the deleted backups. The newest backup always stays, and so do the backups
-        that `hold_backup` protects.
+        that `protect_from_pruning` protects.
         """
         *older, newest = await self.summaries()
         limit_ms = 0 if keep_ms is None else newest.taken_at_ms - keep_ms
         expired = max((each.backup for each in older if 0 < each.taken_at_ms < limit_ms), default=0)
-        holds = await self._held_backups(newest.taken_at_ms)
+        holds = await self._protected_backups(newest.taken_at_ms)
         removed = [
             each.backup
             for each in older
@@ -215,8 +215,8 @@ class BackupCatalog:
         await self._delete_unused_data(sorted(self._summaries.keys() - removed))
         return removed
 
-    async def _held_backups(self, now_ms: int) -> list[int]:
-        """Return the numbers of the backups that `hold_backup` protects. Delete expired markers."""
+    async def _protected_backups(self, now_ms: int) -> list[int]:
+        """Return the numbers of the backups that `protect_from_pruning` protects. Delete expired markers."""
         numbers = []
         for each in await self._store.list_objects(HOLDS):
             if found := re.match(rf"{HOLDS}/([0-9]{{12}})-", each.name):
@@ -240,9 +240,9 @@ class BackupCatalog:
             if found and int(found[1]) <= kept[-1]:
                 candidates.setdefault(kept[bisect_left(kept, int(found[1]))], set()).add(each.name)
         for number, names in candidates.items():
-            if self._predecessors_at_sweep.get(number) != predecessors[number]:
+            if self._predecessors_at_last_prune.get(number) != predecessors[number]:
                 with suppress(BackupDamaged):
                     manifest = await self._repository.read_manifest(number)
                     unused = names.difference(object_name(part) for part, _ in parts_of(manifest))
                     await map_concurrently(sorted(unused), self._store.delete)
-        self._predecessors_at_sweep = predecessors
+        self._predecessors_at_last_prune = predecessors

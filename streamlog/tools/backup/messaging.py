@@ -43,7 +43,7 @@ def is_stored_queue_topic(topic: Topic) -> bool:
     return infer_purpose(topic.name, TopicConfig.from_stored(topic.settings)) == OF_QUEUE
 
 
-class SavedCatalog:
+class SavedMessagingCatalog:
     """The virtual hosts, exchanges, queues and bindings in a backup. It chooses which ones to restore."""
 
     def __init__(self, manifest: Manifest, saved: State) -> None:
@@ -54,18 +54,18 @@ class SavedCatalog:
             each.stored_name: each for each in self._entries if isinstance(each, CatalogQueue)
         }
         stored = {*self._topics, *(each.head.name for each in saved.queues)}
-        self.uncreated_topics = {
+        self.topics_of_unused_queues = {
             name for name, each in self._queues.items() if not each.forward_to
         } - stored
         """The topic names of the stored queues that never had a message, and so have no topic."""
 
-    def leftover_topics(self) -> set[str]:
+    def topics_of_deleted_queues(self) -> set[str]:
         """Return the backed-up topics that belonged to broker queues deleted before the backup."""
         return {name for name, each in self._topics.items() if is_stored_queue_topic(each)} - set(
             self._queues
         )
 
-    def is_leftover_queue(self, native: QueueChange) -> bool:
+    def is_orphaned_queue(self, native: QueueChange) -> bool:
         """Return whether a native queue only served a broker queue whose topic the backup lacks.
 
         That includes a broker queue that had been deleted. Such a native queue is not restored.
@@ -95,7 +95,8 @@ class SavedCatalog:
         return [
             encode_entry(each)
             for each in map(self._with_new_queue_id, chosen)
-            if _has_destination(each, draft.topology) and draft.apply_command(ACTION_DECLARE, each)
+            if _binding_destination_exists(each, draft.topology)
+            and draft.apply_command(ACTION_DECLARE, each)
         ]
 
     def _choose_all_entries(self, restored: Collection[str]) -> list[CatalogEntry]:
@@ -103,7 +104,7 @@ class SavedCatalog:
 
         A queue whose own topic is not in the backup is restored empty.
         """
-        known = {*self._topics, *self.uncreated_topics}
+        known = {*self._topics, *self.topics_of_unused_queues}
         return [
             each
             for each in self._entries
@@ -131,7 +132,7 @@ class SavedCatalog:
                 or (each.vhost, each.source) in fed
             )
         ]
-        keys = set(map(entry_key, _with_parents([*queues, *bindings])))
+        keys = set(map(entry_key, _with_vhosts_and_exchanges([*queues, *bindings])))
         return [each for each in self._entries if entry_key(each) in keys]
 
     def _with_new_queue_id(self, entry: CatalogEntry) -> CatalogEntry:
@@ -147,7 +148,9 @@ def _topic_of(queue: CatalogQueue) -> str:
     return queue.source_topic or queue.stored_name
 
 
-def _with_parents(entries: Sequence[CatalogQueue | CatalogBinding]) -> Iterator[CatalogEntry]:
+def _with_vhosts_and_exchanges(
+    entries: Sequence[CatalogQueue | CatalogBinding],
+) -> Iterator[CatalogEntry]:
     for each in entries:
         yield each
         yield CatalogVirtualHost(each.vhost)
@@ -156,7 +159,7 @@ def _with_parents(entries: Sequence[CatalogQueue | CatalogBinding]) -> Iterator[
         )
 
 
-def _has_destination(entry: CatalogEntry, topology: Topology) -> bool:
+def _binding_destination_exists(entry: CatalogEntry, topology: Topology) -> bool:
     if not isinstance(entry, CatalogBinding) or entry.kind == TOPIC:
         return True
     if entry.kind == EXCHANGE:

@@ -21,7 +21,7 @@ from streamlog.model.batch import CorruptFrame, check_frame, iterate_frames, rea
 from streamlog.model.command_failure import CommandFailed
 from streamlog.tools.backup.calls import BackupClient
 from streamlog.tools.backup.record_removal import remove_records
-from streamlog.tools.backup.repository import PartWriter
+from streamlog.tools.backup.repository import BackupDataWriter
 
 CHUNK_BYTES: Final = 8 << 20
 CHUNKS_TO_JOIN_MIN: Final = 16
@@ -49,11 +49,11 @@ def reusable_chunks(
     limit = min(ended, default=now.end)
     chunks = [each for each in saved.chunks if now.start < each.end <= limit]
     return SavedPartition(
-        chunks=chunks[: _first_chunk_to_join(chunks)], compacted_below=saved.compacted_below
+        chunks=chunks[: _first_chunk_to_merge(chunks)], compacted_below=saved.compacted_below
     )
 
 
-def _first_chunk_to_join(chunks: Sequence[Chunk]) -> int:
+def _first_chunk_to_merge(chunks: Sequence[Chunk]) -> int:
     """Return the index from which small trailing chunks should be merged, or `len(chunks)` for none.
 
     They are merged by copying their records again, and only if the result is much larger than each of
@@ -83,8 +83,8 @@ class PartitionBackup:
         self.topic = topic
         self.number = number
         self._saved = saved
-        self._bounds = bounds = topic.partitions[number]
-        self._stable_end = min(
+        self._log_bounds = bounds = topic.partitions[number]
+        self._last_stable_offset = min(
             (each.first_offset for each in bounds.unfinished), default=bounds.end
         )
         self._begin_chunk_at(saved.chunks[-1].end if saved.chunks else bounds.start)
@@ -92,10 +92,10 @@ class PartitionBackup:
     @property
     def offsets_left(self) -> int:
         """The number of offsets that remain to be copied to reach the backup's end offset."""
-        return self._bounds.end - self._chunk.end
+        return self._log_bounds.end - self._chunk.end
 
     async def run(
-        self, calls: BackupClient, writer: PartWriter, on_progress: ProgressCallback
+        self, calls: BackupClient, writer: BackupDataWriter, on_progress: ProgressCallback
     ) -> bool:
         """Copy the partition up to the backup's end offset, and return whether the copy is complete.
 
@@ -103,10 +103,10 @@ class PartitionBackup:
         taken.
         """
         saved = self._saved
-        end = self._bounds.end
+        end = self._log_bounds.end
         fits = True
         request = ReadFramesRequest(
-            topic_id=self.topic.topic_id, partition=self.number, bounds=self._bounds
+            topic_id=self.topic.topic_id, partition=self.number, bounds=self._log_bounds
         )
         while (offset := self._chunk.end) < end:
             request.offset = offset
@@ -116,17 +116,19 @@ class PartitionBackup:
             elif answer.tombstones_below > max(offset, saved.compacted_below):
                 saved.Clear()
                 return False
-            if answer.cleaned_below > self._stable_end:
-                end = self._stable_end
+            if answer.cleaned_below > self._last_stable_offset:
+                end = self._last_stable_offset
                 fits = False
             # The records of open transactions are copied again later, so they begin a chunk.
             self._add_frames(
-                answer.frames, self._stable_end if offset < self._stable_end else end, on_progress
+                answer.frames,
+                self._last_stable_offset if offset < self._last_stable_offset else end,
+                on_progress,
             )
             if self._chunk.end == offset:
                 fits = False
                 break
-            if len(self._frames) >= CHUNK_BYTES or self._chunk.end == self._stable_end:
+            if len(self._frames) >= CHUNK_BYTES or self._chunk.end == self._last_stable_offset:
                 await self._store_chunk(writer)
         await self._store_chunk(writer)
         return fits
@@ -159,7 +161,7 @@ class PartitionBackup:
         chunk.end, chunk.records = end, chunk.records + records
         on_progress(end - offset, records, len(frames))
 
-    async def _store_chunk(self, writer: PartWriter) -> None:
+    async def _store_chunk(self, writer: BackupDataWriter) -> None:
         if self._frames:
             chunk = self._chunk
             frames = bytes(self._frames)

@@ -15,7 +15,7 @@ from streamlog.backup.v1.manifest_pb2 import Manifest, SavedTopic
 from streamlog.backup.v1.state_pb2 import State
 from streamlog.cluster.metadata.stored_access import entries_from_proto
 from streamlog.messaging.catalog.state import decode_entry
-from streamlog.messaging.hub.backup import RESTORED_GUEST_KEY, merge_hub_pieces
+from streamlog.messaging.hub.backup import RESTORED_GUEST_KEY, merge_hub_backups
 from streamlog.messaging.v1.saved_pb2 import SavedPiece
 from streamlog.model import internal_topics
 from streamlog.model.access.entries import OIDC_PREFIX
@@ -29,11 +29,15 @@ from streamlog.model.settings.topic import RESTORE_ID, RESTORE_IN_PROGRESS, UNLI
 from streamlog.model.text import format_duration, join_first_few
 from streamlog.queues.core.definition import bound_topics, referenced_topics
 from streamlog.queues.v1.queues_pb2 import QueueChange
-from streamlog.registry.decisions import restore_conflict
+from streamlog.registry.decisions import describe_restore_conflict
 from streamlog.registry.state import RegistryMachine
 from streamlog.registry.v1.registry_pb2 import RegistrySnapshot
 from streamlog.tools.backup.calls import Cut
-from streamlog.tools.backup.messaging import CATALOG_SOURCE, SavedCatalog, is_stored_queue_topic
+from streamlog.tools.backup.messaging import (
+    CATALOG_SOURCE,
+    SavedMessagingCatalog,
+    is_stored_queue_topic,
+)
 
 SOURCES_BY_KIND: Final = {
     "groups": internal_topics.CONSUMER_OFFSETS_TOPIC,
@@ -112,13 +116,13 @@ def plan_restore(
     """
     plan = RestorePlan(manifest)
     present = target.state(*target.versions)
-    catalog = SavedCatalog(manifest, saved)
+    catalog = SavedMessagingCatalog(manifest, saved)
     leftovers = set[str]()
     queues = list(saved.queues)
     if "messaging" in choice.kinds and CATALOG_SOURCE in manifest.states:
-        leftovers = catalog.leftover_topics()
-        queues = [each for each in queues if not catalog.is_leftover_queue(each)]
-    _plan_topics(plan, present, target, choice, leftovers, catalog.uncreated_topics)
+        leftovers = catalog.topics_of_deleted_queues()
+        queues = [each for each in queues if not catalog.is_orphaned_queue(each)]
+    _plan_topics(plan, present, target, choice, leftovers, catalog.topics_of_unused_queues)
     _plan_groups(plan, saved, present)
     _plan_queues(plan, queues, present, leftovers)
     _plan_messaging(plan, catalog, present, choice)
@@ -127,9 +131,9 @@ def plan_restore(
     _plan_schemas(plan, saved, present, restores="schemas" in choice.kinds)
     _plan_access(plan, saved, present)
     users = {"", *(each.user.name for each in (*present.access, *plan.state.access))}
-    _check_owners(plan, users)
+    _check_queue_owners_exist(plan, users)
     if not choice.topics:
-        _plan_hub(plan, saved, present, users)
+        _plan_mqtt_state(plan, saved, present, users)
     return plan
 
 
@@ -186,9 +190,11 @@ def _plan_topics(
             advice = "stop the applications that declare its queue and delete that queue, or leave the topic out with --exclude"
         if any(RESTORE_IN_PROGRESS in existing[name].settings for name in taken):
             advice = "an interrupted restore of another backup has left it, so name that one with --backup, or delete it"
-        raise _restore_refused(f"the cluster already has the topic {join_first_few(taken)}", advice)
+        raise _restore_refused_error(
+            f"the cluster already has the topic {join_first_few(taken)}", advice
+        )
     if not choice.keep_retention and "retention.ms" not in choice.settings:
-        _suspend_retention(plan, target.taken_at_ms - manifest.taken_at_ms)
+        _lift_retention_if_backup_is_old(plan, target.taken_at_ms - manifest.taken_at_ms)
 
 
 def _restored_settings(saved: SavedTopic, choice: RestoreOptions) -> dict[str, str]:
@@ -217,16 +223,18 @@ def _choose_topics(
     for pattern in (*choice.topics, *choice.excluded):
         if not any(fnmatchcase(name, pattern) for name in (*names, *unused)):
             advice = f"it has {join_first_few(names) or 'no topics'}, and --backup chooses an earlier backup"
-            raise _restore_refused(f"backup {manifest.number} has no topic {pattern!r}", advice)
+            raise _restore_refused_error(
+                f"backup {manifest.number} has no topic {pattern!r}", advice
+            )
     chosen = [each for each in topics if choice.includes_topic(each.topic.name)]
     if choice.new_name and len(chosen) != 1:
-        raise _restore_refused(
+        raise _restore_refused_error(
             f"--as renames one topic, and {len(chosen)} were chosen", "give one --topic"
         )
     return chosen
 
 
-def _suspend_retention(plan: RestorePlan, age_ms: int) -> None:
+def _lift_retention_if_backup_is_old(plan: RestorePlan, age_ms: int) -> None:
     """Give unlimited retention to the planned topics whose restored records would soon expire."""
     for topic in plan.topics:
         retention_ms = TopicConfig.from_stored(topic.settings).effective_retention_ms
@@ -247,7 +255,7 @@ def _plan_groups(plan: RestorePlan, saved: State, present: State) -> None:
     active = {each.name for each in present.groups if each.has_members}
     if busy := sorted(active.intersection(each.name for each in plan.state.groups)):
         why = f"the consumer group {join_first_few(busy)} has members, which would overwrite the restored offsets"
-        raise _restore_refused(why, "stop its consumers, or add --without groups")
+        raise _restore_refused_error(why, "stop its consumers, or add --without groups")
 
 
 def _plan_queues(
@@ -276,19 +284,19 @@ def _plan_queues(
             advice = "delete it to get its saved state back, or add --without queues to let the present queue deliver all restored records"
             if f".{FORWARDER_PREFIX}" in name:
                 advice = "it feeds an exchange from the topic, so remove that binding first"
-            raise _restore_refused(f"the cluster already has the queue {name}", advice)
+            raise _restore_refused_error(f"the cluster already has the queue {name}", advice)
         if lacking := sorted(absent.intersection(referenced_topics(queue.definition))):
             why = f"the queue {name} also needs the topic {join_first_few(lacking)}"
-            raise _restore_refused(why, "restore that too, or add --without queues")
+            raise _restore_refused_error(why, "restore that too, or add --without queues")
         plan.state.queues.append(queue)
         plan.state.queues[-1].head.queue_id = queue_id
 
 
 def _plan_messaging(
-    plan: RestorePlan, catalog: SavedCatalog, present: State, choice: RestoreOptions
+    plan: RestorePlan, catalog: SavedMessagingCatalog, present: State, choice: RestoreOptions
 ) -> None:
     restored = {each.name for each in plan.topics} | set(
-        filter(choice.includes_topic, catalog.uncreated_topics)
+        filter(choice.includes_topic, catalog.topics_of_unused_queues)
     )
     try:
         plan.state.messaging.extend(
@@ -296,12 +304,12 @@ def _plan_messaging(
         )
     except StreamlogError as error:
         why = f"the saved exchanges and queues do not fit those of the cluster ({error.message})"
-        raise _restore_refused(
+        raise _restore_refused_error(
             why, "delete what is in the way, or add --without messaging"
         ) from None
 
 
-def _check_owners(plan: RestorePlan, users: set[str]) -> None:
+def _check_queue_owners_exist(plan: RestorePlan, users: set[str]) -> None:
     """Raise CommandFailed if a restored queue would be deleted because its owner does not exist."""
     entries = map(decode_entry, plan.state.messaging)
     owners = {
@@ -311,10 +319,10 @@ def _check_owners(plan: RestorePlan, users: set[str]) -> None:
     }
     if unknown := sorted(each for each in owners - users if not each.startswith(OIDC_PREFIX)):
         why = f"the cluster lacks the user {join_first_few(unknown)}, who has subscriptions or delayed messages"
-        raise _restore_refused(why, "create or restore the user, or add --without messaging")
+        raise _restore_refused_error(why, "create or restore the user, or add --without messaging")
 
 
-def _plan_hub(plan: RestorePlan, saved: State, present: State, users: set[str]) -> None:
+def _plan_mqtt_state(plan: RestorePlan, saved: State, present: State, users: set[str]) -> None:
     """Add the MQTT sessions and retained messages that the cluster lacks."""
 
     def key_of(piece: SavedPiece) -> tuple[str, ...]:
@@ -325,11 +333,11 @@ def _plan_hub(plan: RestorePlan, saved: State, present: State, users: set[str]) 
     # A restored session is sent again, as an interruption may have cost its shared subscriptions.
     existing = {
         key_of(e)
-        for e in merge_hub_pieces(present.hub)
+        for e in merge_hub_backups(present.hub)
         if e.session.guest_key != RESTORED_GUEST_KEY
     }
     unknown = set[str]()
-    for piece in merge_hub_pieces(saved.hub):
+    for piece in merge_hub_backups(saved.hub):
         if (user := piece.session.user) not in users and not user.startswith(OIDC_PREFIX):
             unknown.add(user)
         elif piece.HasField("chunk") or key_of(piece) not in existing:
@@ -374,17 +382,17 @@ def _plan_schemas(plan: RestorePlan, saved: State, present: State, *, restores: 
     schemas = (each for piece in saved.schemas for each in piece.schemas)
     needed = RegistrySnapshot(schemas=[each for each in schemas if each.schema_id in used])
     for piece in saved.schemas if restores else [needed]:
-        if conflict := restore_conflict(piece, registry):
+        if conflict := describe_restore_conflict(piece, registry):
             advice = (
                 "restore into a new cluster, or add --without schemas if you accept that readers may"
                 " decode the restored records with the wrong schema"
             )
-            raise _restore_refused(conflict, advice)
+            raise _restore_refused_error(conflict, advice)
     if restores:
         plan.state.schemas.extend(saved.schemas)
     elif lacking := sorted({name for id_, name in used.items() if not registry.schemas.get(id_)}):
         why = f"the registry lacks the schemas of {join_first_few(lacking)}, which readers need"
-        raise _restore_refused(
+        raise _restore_refused_error(
             why, "add --with schemas, or --without schemas to restore only the records"
         )
 
@@ -412,5 +420,5 @@ def _plan_access(plan: RestorePlan, saved: State, present: State) -> None:
         )
 
 
-def _restore_refused(why: str, advice: str) -> CommandFailed:
+def _restore_refused_error(why: str, advice: str) -> CommandFailed:
     return CommandFailed(f"nothing was restored, because {why}; {advice}")

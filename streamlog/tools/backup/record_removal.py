@@ -69,7 +69,7 @@ def remove_records(
     )
     rewriter = Rewriter(rules, identity, Offset(start), 0)
     kept = b"".join(map(rewriter.feed, _split_for_cleaner(frames, start))) + rewriter.finish()
-    return kept, rewriter.removed_count
+    return kept, rewriter.removed_record_count
 
 
 def _split_for_cleaner(frames: bytes, start: int) -> Iterator[bytes]:

@@ -15,7 +15,7 @@ from streamlog.backup.v1.state_pb2 import State
 from streamlog.queues.v1.queues_pb2 import QueueChange
 
 
-def renumbered_pieces(state: State, ids: Mapping[int, int]) -> Iterator[State]:
+def state_with_new_topic_ids(state: State, ids: Mapping[int, int]) -> Iterator[State]:
     """Yield the backed-up state in small pieces for RestoreState requests, with the new topic ids.
 
     `ids` maps saved topic ids to new ones. The pieces come in dependency order. MQTT state is left out.
@@ -69,10 +69,10 @@ def _renumber_queue(saved: QueueChange, ids: Mapping[int, int]) -> QueueChange:
             topic_id, partition = map(int, key.split("/"))
             if topic_id in ids:
                 by_partition[f"{ids[topic_id]}/{partition}"] = value
-    _keep_rows(queue.opened, [each in ids for each in queue.opened.topic_id])
+    _filter_columnar_rows(queue.opened, [each in ids for each in queue.opened.topic_id])
     queue.opened.topic_id[:] = [ids[each] for each in queue.opened.topic_id]
     kept = frozenset(queue.opened.id)
-    _keep_rows(queue.deliveries, [each in kept for each in queue.deliveries.id])
+    _filter_columnar_rows(queue.deliveries, [each in kept for each in queue.deliveries.id])
     return queue
 
 
@@ -84,6 +84,6 @@ def _renumber_topic_ids(entries: Any, ids: Mapping[int, int]) -> None:
             entries[index].topic_id = new
 
 
-def _keep_rows(columns: Any, is_kept: list[bool]) -> None:
+def _filter_columnar_rows(columns: Any, is_kept: list[bool]) -> None:
     for _, column in columns.ListFields():
         column[:] = list(compress(column, is_kept))

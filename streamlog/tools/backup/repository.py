@@ -65,7 +65,7 @@ def parts_of(manifest: Manifest) -> Iterator[tuple[Part, str]]:
     yield from ((part, "a list of erasures") for part in manifest.erasures)
 
 
-async def create_object(store: ObjectStore, name: str, content: bytes) -> bool:
+async def create_object_if_absent(store: ObjectStore, name: str, content: bytes) -> bool:
     """Write an object unless it exists, and return whether the store supports such conditional writes.
 
     A store without that support overwrites an existing object.
@@ -132,7 +132,7 @@ class BackupRepository:
         name = manifest_name(manifest.number)
         content = _encode_manifest(manifest)
         if max(await self.backup_numbers(), default=0) == manifest.number - 1:
-            await create_object(self.store, name, content)
+            await create_object_if_absent(self.store, name, content)
             if await self.store.get(name) == content:
                 return
         raise CommandFailed(
@@ -186,7 +186,7 @@ def _with_checksum_header(body: bytes) -> bytes:
     return _MAGIC + int(google_crc32c.value(body)).to_bytes(4, "little") + body
 
 
-class PartWriter:
+class BackupDataWriter:
     """Writes the data of one backup to the object store, and packs small pieces into shared objects.
 
     Each piece is located by a `Part`, and is durable after the next `flush`.
@@ -194,10 +194,10 @@ class PartWriter:
 
     def __init__(self, store: ObjectStore, number: int, environment: Environment) -> None:
         self._store = store
-        self._number = number
+        self._backup_number = number
         self._environment = environment
-        self._pack = bytearray()
-        self._pack_id = self._new_id()
+        self._small_parts_buffer = bytearray()
+        self._buffer_object_id = self._new_object_id()
         self._lock = asyncio.Lock()
         self._unreferenced_objects: list[str] = []
         """The stored objects that no manifest, complete or partial, refers to yet."""
@@ -206,17 +206,19 @@ class PartWriter:
 
     async def add(self, content: bytes) -> Part:
         """Store the bytes, or buffer them if they are small, and return the part that locates them."""
-        part = Part(backup=self._number, length=len(content), crc32c=google_crc32c.value(content))
+        part = Part(
+            backup=self._backup_number, length=len(content), crc32c=google_crc32c.value(content)
+        )
         self.size_bytes += len(content)
         if len(content) > PACKED_PART_BYTES_MAX:
-            part.object_id = self._new_id()
-            await self._put(object_name(part), content)
+            part.object_id = self._new_object_id()
+            await self._put_object(object_name(part), content)
             return part
         async with self._lock:
-            part.object_id = self._pack_id
-            part.start = len(self._pack)
-            self._pack += content
-        if len(self._pack) >= PACK_BYTES:
+            part.object_id = self._buffer_object_id
+            part.start = len(self._small_parts_buffer)
+            self._small_parts_buffer += content
+        if len(self._small_parts_buffer) >= PACK_BYTES:
             await self.flush()
         return part
 
@@ -227,10 +229,15 @@ class PartWriter:
     async def flush(self) -> None:
         """Upload the buffered small pieces, so that everything that was added so far is in the store."""
         async with self._lock:
-            if self._pack:
-                name = object_name(Part(backup=self._number, object_id=self._pack_id))
-                await self._put(name, bytes(self._pack))
-                self._pack, self._pack_id = bytearray(), self._new_id()
+            if self._small_parts_buffer:
+                name = object_name(
+                    Part(backup=self._backup_number, object_id=self._buffer_object_id)
+                )
+                await self._put_object(name, bytes(self._small_parts_buffer))
+                self._small_parts_buffer, self._buffer_object_id = (
+                    bytearray(),
+                    self._new_object_id(),
+                )
 
     def keep(self) -> None:
         """Mark the objects written so far as listed in a partial manifest, so they are not deleted."""
@@ -245,9 +252,9 @@ class PartWriter:
             for name in self._unreferenced_objects:
                 await self._store.delete(name)
 
-    async def _put(self, name: str, content: bytes) -> None:
+    async def _put_object(self, name: str, content: bytes) -> None:
         self._unreferenced_objects.append(name)
         await self._store.put(name, content)
 
-    def _new_id(self) -> int:
+    def _new_object_id(self) -> int:
         return int.from_bytes(self._environment.random_bytes(8))

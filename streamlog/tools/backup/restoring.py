@@ -11,8 +11,8 @@ from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 from typing import Final
 
-from streamlog.backup.features import BackupFeature, newest_feature
-from streamlog.backup.frames import FRAMES_MAX, empty_draft
+from streamlog.backup.features import BackupFeature, newest_feature_used
+from streamlog.backup.frames import FRAMES_MAX, empty_batch_draft
 from streamlog.backup.restoring import PIECES_MAX
 from streamlog.backup.v1 import backup_service_pb2 as pb
 from streamlog.backup.v1.manifest_pb2 import Manifest
@@ -37,7 +37,7 @@ from streamlog.tools.backup.plan import (
 )
 from streamlog.tools.backup.progress import BackupProgress
 from streamlog.tools.backup.record_removal import erasures_for, remove_records
-from streamlog.tools.backup.renumbering import renumbered_pieces
+from streamlog.tools.backup.renumbering import state_with_new_topic_ids
 from streamlog.tools.backup.repository import BackupDamaged, BackupRepository
 from streamlog.tools.backup.verifying import find_damaged_objects, find_missing_objects
 from streamlog.tools.concurrency import map_concurrently
@@ -62,7 +62,7 @@ class Restorer:
         self._calls = calls
         self._repository = repository
         self._progress = progress
-        self._erasures: dict[str, list[Erasure]] = {}
+        self._erasures_by_topic: dict[str, list[Erasure]] = {}
         self.erased_records = 0
         """The number of records that were left out so far, because their keys have been erased."""
 
@@ -86,7 +86,7 @@ class Restorer:
             if source.partition("/")[0] in wanted:
                 saved.MergeFrom(await repository.state(state.pages, f"the state of {source}"))
         plan = plan_restore(manifest, saved, target, choice)
-        if feature := newest_feature(plan.state):
+        if feature := newest_feature_used(plan.state):
             await self._check_cluster_version(feature)
         for topic in plan.topics:
             await self._create_topic(topic, validate_only=True)
@@ -127,7 +127,7 @@ class Restorer:
         present = target.state(f"{ERASURES_TOPIC}/0").erasures
         for each in (*state.erasures, *present):
             each.ClearField("number")
-            self._erasures.setdefault(each.topic, []).append(each)
+            self._erasures_by_topic.setdefault(each.topic, []).append(each)
         # The cluster keeps them, in case an older backup from another location is restored later.
         known = {each.SerializeToString(deterministic=True) for each in present}
         names = {each.saved.topic.name for each in plan.topics}
@@ -159,7 +159,7 @@ class Restorer:
         self._progress.begin_phase("restoring", sum(each.part.length for each in chunks))
         await map_concurrently(
             range(len(partitions)),
-            lambda index: self._fill_partition(plan, *partitions[index]),
+            lambda index: self._restore_partition_records(plan, *partitions[index]),
             PARTITIONS_AT_ONCE,
         )
 
@@ -169,13 +169,13 @@ class Restorer:
         }
         pieces = (
             each.SerializeToString(deterministic=True)
-            for each in renumbered_pieces(plan.state, ids)
+            for each in state_with_new_topic_ids(plan.state, ids)
         )
         await self._restore_state(pieces)
         async with load_saved_backlogs(
             self._repository, needed_mailbox_topics(plan.manifest, plan.state)
         ) as log:
-            hub = (State(hub=[log.with_chunk_messages(each)]) for each in plan.state.hub)
+            hub = (State(hub=[log.fill_in_backlog_messages(each)]) for each in plan.state.hub)
             await self._restore_state(each.SerializeToString(deterministic=True) for each in hub)
         await self._add_access_entries(
             [each for each in plan.state.access if each.HasField("quota")]
@@ -230,7 +230,9 @@ class Restorer:
         if not validate_only:
             topic.topic_id = answer.topic.topic_id
 
-    async def _fill_partition(self, plan: RestorePlan, topic: PlannedTopic, number: int) -> None:
+    async def _restore_partition_records(
+        self, plan: RestorePlan, topic: PlannedTopic, number: int
+    ) -> None:
         """Append the backed-up records that a partition does not have yet, at their original offsets.
 
         The offsets before the first backed-up record are filled with empty batches.
@@ -239,7 +241,7 @@ class Restorer:
         bounds = saved.partitions[number]
         chunks = topic.saved.partitions[number].chunks
         names = dict.fromkeys((saved.name, topic.name))
-        recorded = [each for name in names for each in self._erasures.get(name, ())]
+        recorded = [each for name in names for each in self._erasures_by_topic.get(name, ())]
         erasures = erasures_for(recorded, plan.manifest, saved, number)
         what = f"records of partition {number} of topic {saved.name}"
         request = partial(pb.RestoreFramesRequest, topic_id=topic.topic_id, partition=number)
@@ -265,7 +267,7 @@ class Restorer:
             bool(end and erasures) or sum(each.records for each in chunks) < bounds.end - first
         )
         await append(
-            empty_draft(min(BATCH_OFFSETS_MAX, first - base)).frame(base, 1)
+            empty_batch_draft(min(BATCH_OFFSETS_MAX, first - base)).frame(base, 1)
             for base in range(end, first, BATCH_OFFSETS_MAX)
         )
         for chunk in chunks:

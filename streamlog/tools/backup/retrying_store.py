@@ -25,10 +25,10 @@ class RetryingStore:
 
     def __init__(self, store: ObjectStore, note: Callable[[str], None]) -> None:
         self._store = store
-        self._note = note
+        self._notify_user = note
         self.location = store.location
         self._failing_since_s: float | None = None
-        self._noted_at_s = -RETRY_TIMEOUT_S
+        self._notified_at_s = -RETRY_TIMEOUT_S
 
     async def put(self, name: str, content: bytes, *, exclusive: bool = False) -> None:
         await self._retry(lambda: self._store.put(name, content, exclusive=exclusive))
@@ -54,9 +54,9 @@ class RetryingStore:
                     self._failing_since_s = now_s()
                 if now_s() - min(began_s, self._failing_since_s) >= RETRY_TIMEOUT_S:
                     raise
-                if now_s() - self._noted_at_s >= RETRY_TIMEOUT_S:
-                    self._noted_at_s = now_s()
-                    self._note(f"{error}; trying again for up to {RETRY_TIMEOUT_S:.0f} s")
+                if now_s() - self._notified_at_s >= RETRY_TIMEOUT_S:
+                    self._notified_at_s = now_s()
+                    self._notify_user(f"{error}; trying again for up to {RETRY_TIMEOUT_S:.0f} s")
             else:
                 self._failing_since_s = None
                 return result

@@ -27,8 +27,8 @@ from streamlog.tools.backup.repository import (
     FORMAT_VERSION,
     UNFINISHED,
     BackupDamaged,
+    BackupDataWriter,
     BackupRepository,
-    PartWriter,
 )
 from streamlog.tools.backup.verifying import find_missing_objects
 from streamlog.tools.concurrency import map_concurrently
@@ -66,9 +66,9 @@ class BackupSaver:
     ) -> None:
         self._calls = calls
         self._repository = repository
-        self._excluded = excluded
+        self._excluded_topic_patterns = excluded
         self._progress = progress
-        self._note = note
+        self._notify_user = note
         self._last_manifest: Manifest | None = None
         """The backup that this object has made last, unless an attempt has failed since."""
         self._may_have_partial_manifest = True
@@ -82,7 +82,7 @@ class BackupSaver:
             if last and not full
             else await self._find_base_manifest(full=full)
         )
-        writer = PartWriter(self._repository.store, number, self._calls.environment)
+        writer = BackupDataWriter(self._repository.store, number, self._calls.environment)
         try:
             async with hold_queues(self._calls) as hold:
                 base = await self._copy_cluster(number, base, writer, hold)
@@ -101,7 +101,7 @@ class BackupSaver:
         return SavedBackup(base, writer.size_bytes)
 
     async def _copy_cluster(
-        self, number: int, base: Manifest, writer: PartWriter, hold: QueueHold
+        self, number: int, base: Manifest, writer: BackupDataWriter, hold: QueueHold
     ) -> Manifest:
         """Take a snapshot of the cluster, copy the partitions up to it, and return the manifest.
 
@@ -110,7 +110,7 @@ class BackupSaver:
         for done in range(ROUNDS_MAX):
             self._progress.begin_phase("choosing a consistent moment")
             known = {source: state.version for source, state in base.states.items()}
-            cut = await self._calls.take_cut(self._excluded, known, hold.hold_id)
+            cut = await self._calls.take_cut(self._excluded_topic_patterns, known, hold.hold_id)
             hold.has_begun = CATALOG_SOURCE in cut.versions
             base = await self._begin_manifest(cut, number, base, writer)
             hold.is_needed = any(
@@ -140,7 +140,7 @@ class BackupSaver:
         if (
             begun := await repository.read_partial_manifest(number)
         ) and not await find_missing_objects(repository, begun):
-            self._note("continuing an interrupted backup")
+            self._notify_user("continuing an interrupted backup")
             return number, begun
         try:
             base = await repository.read_manifest(number - 1) if numbers else Manifest()
@@ -152,7 +152,7 @@ class BackupSaver:
         return number, base
 
     async def _begin_manifest(
-        self, cut: Cut, number: int, base: Manifest, writer: PartWriter
+        self, cut: Cut, number: int, base: Manifest, writer: BackupDataWriter
     ) -> Manifest:
         """Store the snapshot's state, and return a new manifest that reuses the data of `base`."""
         if base.cluster_id not in ("", cut.cluster_id):
@@ -181,20 +181,20 @@ class BackupSaver:
             manifest.erasures_known_since = number
             before = {}
         topics = cut.state("topics").topics
-        for pattern in self._excluded:
+        for pattern in self._excluded_topic_patterns:
             if not any(fnmatchcase(each.name, pattern) for each in topics):
-                self._note(f"--exclude {pattern!r} matches no topic")
+                self._notify_user(f"--exclude {pattern!r} matches no topic")
         for topic in topics:
             if topic.partitions:
                 manifest.topics.append(
                     _with_reusable_chunks(topic, before.get(topic.topic_id, SavedTopic()))
                 )
             elif RESTORE_IN_PROGRESS in topic.settings:
-                self._note(f"topic {topic.name} is left out, because it is being restored")
+                self._notify_user(f"topic {topic.name} is left out, because it is being restored")
         return manifest
 
     async def _add_erasures(
-        self, cut: Cut, manifest: Manifest, writer: PartWriter, *, rewrites_all: bool
+        self, cut: Cut, manifest: Manifest, writer: BackupDataWriter, *, rewrites_all: bool
     ) -> bool:
         """Store the cluster's key erasures that the manifest does not list yet.
 
@@ -208,7 +208,7 @@ class BackupSaver:
             try:
                 saved += (await self._repository.state([part], "a list of erasures")).erasures
             except BackupDamaged as error:
-                self._note(str(error))
+                self._notify_user(str(error))
                 is_whole = bool(current) and current[0].number == 1
                 rewrites_all = True
         # A forced recovery can make the cluster use a number twice.
@@ -225,7 +225,7 @@ class BackupSaver:
         return is_whole and follows
 
     async def _copy_partitions(
-        self, manifest: Manifest, writer: PartWriter, *, is_exact: bool
+        self, manifest: Manifest, writer: BackupDataWriter, *, is_exact: bool
     ) -> list[str]:
         """Copy the partitions' records to the store, and list the copies in the manifest.
 

@@ -64,7 +64,7 @@ def make_ca(name: str = "streamlog CA", validity: timedelta = CA_VALIDITY) -> Ce
     Its name gets a random suffix, because TLS libraries search bundles by name.
     """
     key = new_key()
-    subject = _subject(f"{name} {secrets.token_hex(4)}")
+    subject = _subject_name(f"{name} {secrets.token_hex(4)}")
     builder = _certificate_builder(subject, key.public_key(), validity, ca=True)
     return CertifiedKey(builder.issuer_name(subject).sign(key, hashes.SHA256()), key)
 
@@ -93,7 +93,8 @@ def issue_certificate(
         names.append(x509.UniformResourceIdentifier(f"streamlog:node:{node_id}"))
     key = new_key()
     return CertifiedKey(
-        sign_certificate(ca, _subject(common_name), key.public_key(), usages, names, validity), key
+        sign_certificate(ca, _subject_name(common_name), key.public_key(), usages, names, validity),
+        key,
     )
 
 
@@ -176,7 +177,7 @@ def _certificate_builder(
     )
 
 
-def _subject(common_name: str) -> x509.Name:
+def _subject_name(common_name: str) -> x509.Name:
     return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, common_name)])
 
 

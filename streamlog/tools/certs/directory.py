@@ -72,19 +72,19 @@ def init(
         for node, hosts in nodes.items():
             _check_hosts_covered(root / f"node-{node}", hosts)
         if not (root / "ca").exists():
-            if any(root.glob("*.crt")) or _leaf_paths(root):
+            if any(root.glob("*.crt")) or _leaf_certificate_paths(root):
                 raise _no_cas_error(root)
-            with _new_folder(root / "ca", 0o700) as folder:
+            with _create_folder_atomically(root / "ca", 0o700) as folder:
                 for ca in CA_NAMES:
                     _write_ca(folder / f"{ca}.pem", ca)
         if not (root / "ca.crt").exists():
             write_atomically(root / "ca.crt", _trust_bundle(root, "ca"), PUBLIC_MODE)
         for node, hosts in nodes.items():
-            _create_holder_folder(
+            _create_node_or_client_folder(
                 root / f"node-{node}", f"streamlog node {node}", validity, hosts, node
             )
         for user in clients:
-            _create_holder_folder(root / f"client-{user}", user, validity)
+            _create_node_or_client_folder(root / f"client-{user}", user, validity)
         return sorted(path for path in root.glob("*/") if path not in before)
 
 
@@ -94,7 +94,7 @@ def renew(root: Path, validity: timedelta = VALIDITY) -> list[Path]:
     The keys stay, so each key matches its certificate at every moment.
     """
     with _lock_directory(root):
-        return _reissue_leaves(root, validity, new_keys=False)
+        return _reissue_leaf_certificates(root, validity, new_keys=False)
 
 
 def trust_new_cas(root: Path) -> list[Path]:
@@ -108,7 +108,7 @@ def trust_new_cas(root: Path) -> list[Path]:
         for ca in CA_NAMES:
             if not (path := root / "ca" / f"{ca}.next.pem").exists():
                 _write_ca(path, ca)
-        return _write_bundles(root)
+        return _write_trust_bundles(root)
 
 
 def reissue_by_new_cas(root: Path, validity: timedelta = VALIDITY) -> list[Path]:
@@ -118,7 +118,7 @@ def reissue_by_new_cas(root: Path, validity: timedelta = VALIDITY) -> list[Path]
     They also get new keys, because a rotation is the way to revoke a leaked key.
     """
     with _lock_directory(root):
-        for path, ca in _bundle_paths(root).items():
+        for path, ca in _trust_bundle_paths(root).items():
             cas = set(_trusted_ca_certificates(root, ca))
             if len(cas) < 2 or not cas <= set(read_certificates(path)):
                 raise _rotation_order_error(f"{path} does not have a new CA yet", "trust")
@@ -128,7 +128,7 @@ def reissue_by_new_cas(root: Path, validity: timedelta = VALIDITY) -> list[Path]
                 old = authority.pem_bundle(read_certificates(current))
                 write_atomically(current.with_suffix(".old.crt"), old, PUBLIC_MODE)
                 following.replace(current)
-        return _reissue_leaves(root, validity, new_keys=True)
+        return _reissue_leaf_certificates(root, validity, new_keys=True)
 
 
 def drop_old_cas(root: Path) -> list[Path]:
@@ -139,15 +139,15 @@ def drop_old_cas(root: Path) -> list[Path]:
     with _lock_directory(root):
         if any(root.glob("ca/*.next.pem")):
             raise _rotation_order_error("the old CAs still sign", "reissue")
-        if all(len(read_certificates(path)) == 1 for path in _bundle_paths(root)):
+        if all(len(read_certificates(path)) == 1 for path in _trust_bundle_paths(root)):
             raise _rotation_order_error("no rotation is under way", "trust")
-        for path in _leaf_paths(root):
+        for path in _leaf_certificate_paths(root):
             ca = load_ca(root, CERTIFICATE_KINDS[path.stem].ca)
             if not authority.is_issued_by(read_certificates(path)[0], ca.certificate):
                 raise _rotation_order_error(f"{path} is not signed by the new CA", "reissue")
         for path in root.glob("ca/*.old.crt"):
             path.unlink()
-        return _write_bundles(root)
+        return _write_trust_bundles(root)
 
 
 def load_ca(root: Path, ca: str) -> CertifiedKey:
@@ -180,13 +180,13 @@ def _check_hosts_covered(folder: Path, hosts: Sequence[str]) -> None:
         )
 
 
-def _create_holder_folder(
+def _create_node_or_client_folder(
     holder: Path, name: str, validity: timedelta, hosts: Sequence[str] = (), node: int | None = None
 ) -> None:
     """Create the folder of a node or a client with its certificates, unless the folder exists."""
     if holder.exists():
         return
-    with _new_folder(holder, 0o755) as folder:
+    with _create_folder_atomically(holder, 0o755) as folder:
         for stem, kind in CERTIFICATE_KINDS.items():
             if holder.match(kind.folder_pattern):
                 ca = _signing_ca(holder.parent, kind, validity)
@@ -200,8 +200,8 @@ def _create_holder_folder(
                 )
 
 
-def _reissue_leaves(root: Path, validity: timedelta, *, new_keys: bool) -> list[Path]:
-    leaves = {path: read_certificates(path)[0] for path in _leaf_paths(root)}
+def _reissue_leaf_certificates(root: Path, validity: timedelta, *, new_keys: bool) -> list[Path]:
+    leaves = {path: read_certificates(path)[0] for path in _leaf_certificate_paths(root)}
     signers = {stem: _signing_ca(root, kind, validity) for stem, kind in CERTIFICATE_KINDS.items()}
     for path, old in leaves.items():
         key = authority.new_key() if new_keys else None
@@ -233,7 +233,7 @@ def _signing_ca(root: Path, kind: CertificateKind, validity: timedelta) -> Certi
     return ca
 
 
-def _leaf_paths(root: Path) -> list[Path]:
+def _leaf_certificate_paths(root: Path) -> list[Path]:
     return sorted(
         p
         for stem, kind in CERTIFICATE_KINDS.items()
@@ -241,9 +241,9 @@ def _leaf_paths(root: Path) -> list[Path]:
     )
 
 
-def _bundle_paths(root: Path) -> dict[Path, str]:
+def _trust_bundle_paths(root: Path) -> dict[Path, str]:
     """Return the path of each file of trusted CAs, mapped to the CA that it lists: "ca" or "peer-ca"."""
-    beside = [(leaf, CERTIFICATE_KINDS[leaf.stem].ca) for leaf in _leaf_paths(root)]
+    beside = [(leaf, CERTIFICATE_KINDS[leaf.stem].ca) for leaf in _leaf_certificate_paths(root)]
     return {root / "ca.crt": "ca"} | {leaf.with_stem(ca): ca for leaf, ca in beside}
 
 
@@ -257,8 +257,8 @@ def _trust_bundle(root: Path, ca: str) -> bytes:
     return authority.pem_bundle(_trusted_ca_certificates(root, ca))
 
 
-def _write_bundles(root: Path) -> list[Path]:
-    contents = {path: _trust_bundle(root, ca) for path, ca in _bundle_paths(root).items()}
+def _write_trust_bundles(root: Path) -> list[Path]:
+    contents = {path: _trust_bundle(root, ca) for path, ca in _trust_bundle_paths(root).items()}
     for path, content in contents.items():
         write_atomically(path, content, PUBLIC_MODE)
     return list(contents)
@@ -270,7 +270,7 @@ def _write_ca(path: Path, ca: str) -> None:
 
 
 @contextmanager
-def _new_folder(path: Path, mode: int) -> Iterator[Path]:
+def _create_folder_atomically(path: Path, mode: int) -> Iterator[Path]:
     """Yield a temporary folder, and rename it to `path` when the caller has filled it."""
     with tempfile.TemporaryDirectory(prefix=".new-", dir=path.parent) as temporary:
         yield Path(temporary)

@@ -16,7 +16,7 @@ from typing import Any
 from cryptography import x509
 
 from streamlog.adapters.tls.certificates import RENEW_BEFORE_MS, RENEW_LIFETIME_DIVISOR
-from streamlog.adapters.tls.grpc_certificates import authority_problem, chain_problem
+from streamlog.adapters.tls.grpc_certificates import find_ca_key_problem, find_chain_problem
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.tools.certs.authority import alternative_names, is_issued_by
 from streamlog.tools.certs.directory import CA_NAMES, CERTIFICATE_KINDS
@@ -115,11 +115,11 @@ def _key_and_ca_problems(file: Path, chain: list[x509.Certificate]) -> Iterator[
 def _grpc_problem(file: Path, chain: list[x509.Certificate]) -> str:
     """Return why gRPC cannot use the certificate of a server, a client or a CA, or "" if it can."""
     if _is_authority(chain[0]):
-        return authority_problem(chain[0])
+        return find_ca_key_problem(chain[0])
     cas = []
     with suppress(CommandFailed):
         cas = read_certificates(file.with_name("ca.crt"))
-    return chain_problem(chain, cas)
+    return find_chain_problem(chain, cas)
 
 
 def _is_authority(certificate: x509.Certificate) -> bool:

@@ -10,7 +10,7 @@ from streamlog.client import Admin
 from streamlog.model.access.entries import ANY, OIDC_PREFIX, ROLE_PREFIX, USER_PREFIX, Acl, Quota
 from streamlog.model.access.topic_filters import acl_warnings
 from streamlog.model.settings.quantity import format_quantity
-from streamlog.tools.cluster_file.changes import Difference, LayoutChange, PlanStep
+from streamlog.tools.cluster_file.changes import FieldChange, LayoutChange, PlanStep
 from streamlog.tools.cluster_file.layout import ClusterLayout
 
 ENTRIES_PER_CALL: Final = 1_000
@@ -42,7 +42,7 @@ def access_steps(
             )
         else:
             old = quotas.get(entry.user)
-            rates = list(_rate_differences(old, entry))
+            rates = list(_quota_rate_differences(old, entry))
             changes[entry] = LayoutChange(
                 "alter" if old else "create", "quota", entry.user, line, rates, obstacle=obstacle
             )
@@ -74,11 +74,11 @@ def _unknown_user_problem(entry: Acl | Quota, users: Collection[str]) -> str:
     return f"there is no user {name!r} ('streamlog user create' adds one)"
 
 
-def _rate_differences(before: Quota | None, after: Quota) -> Iterator[Difference]:
+def _quota_rate_differences(before: Quota | None, after: Quota) -> Iterator[FieldChange]:
     for name, rate in after.rates.items():
         old = before.rates[name] if before else None
         if rate != (old or 0):
-            yield Difference(name, old, rate, partial(_rate_text, name))
+            yield FieldChange(name, old, rate, partial(_rate_text, name))
 
 
 def _rate_text(name: str, rate: int) -> str:

@@ -11,7 +11,7 @@ from streamlog.model.settings.setting import Setting, format_for_display
 
 
 @dataclass(frozen=True, slots=True)
-class Difference:
+class FieldChange:
     """The old and the new value of one field that `apply` changes. An absent value is None."""
 
     name: str
@@ -35,7 +35,7 @@ class LayoutChange:
     name: str
     line: int = 0
     """The line of the file that asks for the change, or 0 for a deletion."""
-    differences: Sequence[Difference] = ()
+    differences: Sequence[FieldChange] = ()
     losses: Sequence[str] = ()
     """The ways in which the change can lose records or messages."""
     warnings: Sequence[str] = ()
@@ -68,13 +68,13 @@ def as_json(value: object) -> str:
 
 def setting_differences(
     known: Mapping[str, Setting[Any]], before: Mapping[str, str] | None, after: Mapping[str, str]
-) -> list[Difference]:
+) -> list[FieldChange]:
     """Return the settings whose values differ. A missing setting counts as its default.
 
     `before` is None for a new topic or queue.
     """
 
-    def difference(key: str) -> Difference:
+    def difference(key: str) -> FieldChange:
         setting = known[key]
 
         def value(settings: Mapping[str, str]) -> object:
@@ -83,7 +83,7 @@ def setting_differences(
         def show(value: object) -> str:
             return format_for_display(known, key, setting.format(value)) or '""'
 
-        return Difference(key, None if before is None else value(before), value(after), show)
+        return FieldChange(key, None if before is None else value(before), value(after), show)
 
     differences = map(difference, sorted({*(before or ()), *after}))
     return [each for each in differences if each.before != each.after]

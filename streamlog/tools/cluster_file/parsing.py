@@ -22,7 +22,7 @@ from streamlog.model.access.entries import (
     Operation,
     Quota,
     ResourceType,
-    principal_of,
+    normalize_principal,
 )
 from streamlog.model.errors import StreamlogError
 from streamlog.model.internal_topics import check_not_internal
@@ -49,7 +49,12 @@ from streamlog.tools.cluster_file.layout import (
     QueueLayout,
     TopicLayout,
 )
-from streamlog.tools.cluster_file.yaml_values import MISSING, InvalidFile, YamlValue, read_yaml
+from streamlog.tools.cluster_file.yaml_values import (
+    MISSING,
+    InvalidClusterFile,
+    YamlValue,
+    read_yaml,
+)
 from streamlog.v1.queue_service_pb2 import QueueDefinition
 
 CONDITION_LISTS: Final = ("all_of", "any_of", "none_of")
@@ -63,7 +68,9 @@ def parse_layout(text: str) -> ClusterLayout:
     # A heading alone may be the end of a truncated file, so it must not mean "delete them all".
     layout = ClusterLayout([name for name, value in fields.items() if not value.is_null])
     if not layout.sections:
-        raise InvalidFile(1, f"the file defines nothing; its sections are {', '.join(SECTIONS)}")
+        raise InvalidClusterFile(
+            1, f"the file defines nothing; its sections are {', '.join(SECTIONS)}"
+        )
     for name, value in fields.get("topics", MISSING).mapping().items():
         with _errors_at_line_of(value):
             layout.topics[name] = _parse_topic(name, value)
@@ -85,15 +92,15 @@ def _errors_at_line_of(value: YamlValue) -> Iterator[None]:
     try:
         yield
     except StreamlogError as error:
-        raise InvalidFile(value.line, error.message) from None
+        raise InvalidClusterFile(value.line, error.message) from None
     except ValueError as error:
-        raise InvalidFile(value.line, str(error)) from None
+        raise InvalidClusterFile(value.line, str(error)) from None
 
 
 def _parse_topic(name: str, value: YamlValue) -> TopicLayout:
     check_topic_name(name)
     check_not_internal(name)
-    _check_not_managed(name)
+    _refuse_reserved_name(name)
     fields = value.fields("partitions", "replication_factor", "settings")
     settings = _parse_settings(
         fields.get("settings", MISSING), DECLARABLE_TOPIC_SETTINGS, "a topic"
@@ -108,7 +115,7 @@ def _parse_topic(name: str, value: YamlValue) -> TopicLayout:
 
 def _parse_queue(name: str, value: YamlValue) -> QueueLayout:
     check_queue_name(name)
-    _check_not_managed(name)
+    _refuse_reserved_name(name)
     fields = value.fields("bindings", "settings", "labels", "from_end")
     bindings: tuple[Binding, ...] = (Binding(name),)
     if "bindings" in fields:
@@ -124,7 +131,7 @@ def _parse_queue(name: str, value: YamlValue) -> QueueLayout:
     )
 
 
-def _check_not_managed(name: str) -> None:
+def _refuse_reserved_name(name: str) -> None:
     for prefix, manager in MANAGERS_BY_PREFIX.items():
         if name.startswith(prefix):
             raise ValueError(f"{name!r} begins with {prefix!r}, so {manager} manages it")
@@ -135,7 +142,7 @@ def _parse_binding(value: YamlValue) -> Binding:
         return Binding(value.text())
     fields = value.fields("key", *CONDITION_LISTS, required=["topic"])
     lists = {
-        name: [_parse_condition(each) for each in fields.get(name, MISSING).elements()]
+        name: [_parse_header_condition(each) for each in fields.get(name, MISSING).elements()]
         for name in CONDITION_LISTS
     }
     key = fields["key"].text() if "key" in fields else ""
@@ -145,10 +152,10 @@ def _parse_binding(value: YamlValue) -> Binding:
     return binding
 
 
-def _parse_condition(value: YamlValue) -> HeaderCondition:
+def _parse_header_condition(value: YamlValue) -> HeaderCondition:
     fields = value.fields("equals", "prefix", "least", "most", required=["header"])
     tests: dict[str, Any] = {
-        name: _parse_bound(each) if name in {"least", "most"} else _parse_bytes(each)
+        name: _parse_numeric_bound(each) if name in {"least", "most"} else _parse_bytes(each)
         for name, each in fields.items()
         if name != "header"
     }
@@ -156,7 +163,7 @@ def _parse_condition(value: YamlValue) -> HeaderCondition:
         return HeaderCondition(fields["header"].text(), **tests)
 
 
-def _parse_bound(value: YamlValue) -> float:
+def _parse_numeric_bound(value: YamlValue) -> float:
     try:
         return float(value.number_text())
     except ValueError:
@@ -175,10 +182,10 @@ def _parse_bytes(value: YamlValue) -> bytes:
 
 def _parse_acls(value: YamlValue) -> Iterator[Acl]:
     fields = value.fields("allow", "deny", *_RESOURCES, "prefix", required=["principal"])
-    verb = _only_field_among(value, "allow", "deny")
-    resource = _only_field_among(value, *_RESOURCES)
+    verb = _require_exactly_one_field(value, "allow", "deny")
+    resource = _require_exactly_one_field(value, *_RESOURCES)
     kind = _RESOURCES[resource]
-    principal = principal_of(fields["principal"].text())
+    principal = normalize_principal(fields["principal"].text())
     if kind is ResourceType.CLUSTER and not _parse_flag(fields[resource]):
         raise fields[resource].refusal("true, or name another resource")
     name = ANY if kind is ResourceType.CLUSTER else fields[resource].text()
@@ -199,11 +206,13 @@ def _parse_acls(value: YamlValue) -> Iterator[Acl]:
         yield acl
 
 
-def _only_field_among(value: YamlValue, *names: str) -> str:
+def _require_exactly_one_field(value: YamlValue, *names: str) -> str:
     present_names = [name for name in names if name in value.mapping()]
     if len(present_names) != 1:
         has = " and ".join(present_names) or "none"
-        raise InvalidFile(value.line, f"an ACL needs one of {', '.join(names)}, but has {has}")
+        raise InvalidClusterFile(
+            value.line, f"an ACL needs one of {', '.join(names)}, but has {has}"
+        )
     return present_names[0]
 
 

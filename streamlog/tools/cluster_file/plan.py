@@ -46,7 +46,7 @@ async def make_plan(admin: Admin, wanted: ClusterLayout, prune: Collection[str])
     if wanted.queues or "topics" in prune:
         sections |= {"topics", "queues"}
     present = await read_layout(admin, sections, settings_of=wanted.topics)
-    steps = _definition_steps(admin, present, wanted)
+    steps = _topic_and_queue_steps(admin, present, wanted)
 
     queues = _names_not_in_file(present.queues, wanted.queues)
     remaining = present.queues | wanted.queues
@@ -75,7 +75,7 @@ async def make_plan(admin: Admin, wanted: ClusterLayout, prune: Collection[str])
     return LayoutPlan(steps, {name: unlisted[name] for name in kept if unlisted[name]})
 
 
-def _definition_steps(
+def _topic_and_queue_steps(
     admin: Admin, present: ClusterLayout, wanted: ClusterLayout
 ) -> list[PlanStep]:
     """Return the steps that create and alter topics and queues."""

@@ -12,7 +12,7 @@ from streamlog.model.settings.queue import QUEUE_SETTINGS
 from streamlog.model.text import similar_names
 from streamlog.queues.core.definition import DEAD_LETTER_TOPIC, HOLD_RETENTION
 from streamlog.tools.cluster_file.changes import (
-    Difference,
+    FieldChange,
     LayoutChange,
     PlanStep,
     as_json,
@@ -49,7 +49,7 @@ def queue_step(
     differences = []
     if is_rebound:
         before, after = (q and list(map(binding_fields, q.bindings)) for q in (present, wanted))
-        differences.append(Difference("bindings", before, after, as_json))
+        differences.append(FieldChange("bindings", before, after, as_json))
     old_settings = present.settings if present else None
     differences += setting_differences(QUEUE_SETTINGS, old_settings, wanted.settings)
     differences += _label_differences(old_labels, labels)
@@ -58,7 +58,7 @@ def queue_step(
 
     settings = {DEAD_LETTER_TOPIC: "", **wanted.settings}
     validate = partial(validate_queue, admin, name, wanted.bindings, settings)
-    obstacle = _find_obstacle(wanted, new_labels, topics)
+    obstacle = _why_change_is_impossible(wanted, new_labels, topics)
     if present is None:
         create = partial(
             admin.create_queue,
@@ -103,16 +103,18 @@ def _keep_redacted_labels(wanted: Mapping[str, str], present: Mapping[str, str])
     return labels
 
 
-def _label_differences(before: Mapping[str, str], after: Mapping[str, str]) -> Iterator[Difference]:
+def _label_differences(
+    before: Mapping[str, str], after: Mapping[str, str]
+) -> Iterator[FieldChange]:
     for key in sorted({*before, *after}):
         if before.get(key) != after.get(key):
             old, new = (
                 redacted_label(key, s[key])[1] if key in s else None for s in (before, after)
             )
-            yield Difference(f"labels.{redacted_label(key, '')[0]}", old, new, as_json)
+            yield FieldChange(f"labels.{redacted_label(key, '')[0]}", old, new, as_json)
 
 
-def _find_obstacle(
+def _why_change_is_impossible(
     queue: QueueLayout, new_labels: Mapping[str, str], topics: Collection[str]
 ) -> str:
     """Return why the queue cannot be created or altered, or "" if it can."""

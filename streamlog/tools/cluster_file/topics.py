@@ -9,7 +9,7 @@ from streamlog.client import Admin
 from streamlog.model.settings.quantity import format_quantity
 from streamlog.model.settings.topic import TOPIC_SETTINGS, UNLIMITED, TopicConfig
 from streamlog.tools.cluster_file.changes import (
-    Difference,
+    FieldChange,
     LayoutChange,
     PlanStep,
     setting_differences,
@@ -35,28 +35,30 @@ def topic_steps(
             list(_possible_record_losses(before, after)),
             _missing_unit_warnings(differences),
         )
-        yield _validated_step(change, partial(admin.alter_topic, name, config=config, unset=unset))
+        yield _step_with_dry_run(
+            change, partial(admin.alter_topic, name, config=config, unset=unset)
+        )
     if (replicas := wanted.replication_factor) not in (0, present.replication_factor):
         warning = "the records are copied to the new replicas in the background"
         if replicas < present.replication_factor:
             warning = "replicas are removed, so fewer copies protect the records"
-        difference = Difference("replication_factor", present.replication_factor, replicas)
+        difference = FieldChange("replication_factor", present.replication_factor, replicas)
         change = alter([difference], warnings=[warning])
-        yield _validated_step(change, partial(admin.set_replication_factor, name, replicas))
+        yield _step_with_dry_run(change, partial(admin.set_replication_factor, name, replicas))
     if (count := wanted.partitions) not in (0, present.partitions):
-        differences = [Difference("partitions", present.partitions, count)]
+        differences = [FieldChange("partitions", present.partitions, count)]
         if count > present.partitions:
             warning = "keys will map to other partitions, and partitions cannot be removed again"
             change = alter(differences, warnings=[warning])
         else:
             why = f"partitions is {count}, but it has {present.partitions}, and none can be removed"
             change = alter(differences, obstacle=why)
-        yield _validated_step(change, partial(admin.add_partitions, name, count))
+        yield _step_with_dry_run(change, partial(admin.add_partitions, name, count))
 
 
 def _creation_step(admin: Admin, name: str, topic: TopicLayout) -> PlanStep:
     numbers = {"partitions": topic.partitions, "replication_factor": topic.replication_factor}
-    fields = [Difference(key, None, number) for key, number in numbers.items() if number]
+    fields = [FieldChange(key, None, number) for key, number in numbers.items() if number]
     fields += setting_differences(TOPIC_SETTINGS, None, topic.settings)
     create = partial(
         admin.create_topic,
@@ -70,10 +72,10 @@ def _creation_step(admin: Admin, name: str, topic: TopicLayout) -> PlanStep:
         age = format_quantity(TopicConfig().retention_ms, "ms")
         warnings.append(f"dead letters expire after {age}; retention.ms: unlimited keeps them")
     change = LayoutChange("create", "topic", name, topic.line, fields, warnings=warnings)
-    return _validated_step(change, create)
+    return _step_with_dry_run(change, create)
 
 
-def _validated_step(change: LayoutChange, call: Callable[..., Awaitable[object]]) -> PlanStep:
+def _step_with_dry_run(change: LayoutChange, call: Callable[..., Awaitable[object]]) -> PlanStep:
     return PlanStep([change], call, partial(call, validate_only=True))
 
 
@@ -96,7 +98,7 @@ def _is_lower_limit(limit: int, other: int) -> bool:
     return limit != UNLIMITED and (other == UNLIMITED or limit < other)
 
 
-def _missing_unit_warnings(differences: Sequence[Difference]) -> list[str]:
+def _missing_unit_warnings(differences: Sequence[FieldChange]) -> list[str]:
     """Return a warning for each retention limit that is so small that its unit was probably forgotten."""
     examples = {"retention.ms": "d", "retention.bytes": "GiB"}
     return [

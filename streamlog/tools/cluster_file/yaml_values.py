@@ -42,7 +42,7 @@ _SYNTAX_ERROR_HINTS: Final = (
 """Patterns for the line that the parser refused and the one before it, each with its advice."""
 
 
-class InvalidFile(Exception):
+class InvalidClusterFile(Exception):
     """A cluster file cannot be applied because of a mistake in one line."""
 
     def __init__(self, line: int, problem: str) -> None:
@@ -62,13 +62,13 @@ class YamlValue:
     """The key under which the value stands, for error messages."""
     is_null: bool = False
 
-    def refusal(self, allowed: str) -> InvalidFile:
+    def refusal(self, allowed: str) -> InvalidClusterFile:
         """Return an InvalidFile error that quotes this value, and asks for the `allowed` kind instead."""
         if isinstance(self.content, str):
             shown = repr(redact_and_truncate(self.content, 100)) if self.content else "empty"
         else:
             shown = "a list" if isinstance(self.content, list) else "a mapping"
-        return InvalidFile(self.line, f"{self.name} is {shown}; give {allowed}")
+        return InvalidClusterFile(self.line, f"{self.name} is {shown}; give {allowed}")
 
     def text(self) -> str:
         """Return a scalar as it was written."""
@@ -108,10 +108,12 @@ class YamlValue:
             if key not in names:
                 near = similar_names(key[:100], names)
                 hint = f"did you mean {near[0]}?" if near else f"its fields are {', '.join(names)}"
-                raise InvalidFile(value.line, f"{self.name} has no field {key[:100]!r}; {hint}")
+                raise InvalidClusterFile(
+                    value.line, f"{self.name} has no field {key[:100]!r}; {hint}"
+                )
         for key in required:
             if key not in entries:
-                raise InvalidFile(self.line, f"{self.name} needs the field {key}")
+                raise InvalidClusterFile(self.line, f"{self.name} needs the field {key}")
         return entries
 
 
@@ -125,9 +127,9 @@ def read_yaml(text: str) -> YamlValue:
         text = _JSON_ESCAPE.sub(lambda m: json.loads(f'"{m[0]}"') if m[1] else m[0], text)
     if control := yaml.reader.Reader.NON_PRINTABLE.search(text):
         line = text.count("\n", 0, control.start()) + 1
-        raise InvalidFile(line, f"YAML does not allow the character {control[0]!a}")
+        raise InvalidClusterFile(line, f"YAML does not allow the character {control[0]!a}")
     try:
-        return _Reader(yaml.parse(text, _LOADER)).read_document()
+        return _YamlValueBuilder(yaml.parse(text, _LOADER)).read_document()
     except yaml.MarkedYAMLError as error:
         lines = text.rstrip("\n").split("\n")
         index = min(error.problem_mark.line if error.problem_mark else 0, len(lines) - 1)
@@ -138,15 +140,15 @@ def read_yaml(text: str) -> YamlValue:
         advice = next(
             (f"; {fix}" for form, fix in _SYNTAX_ERROR_HINTS if re.search(f"(?m){form}", near)), ""
         )
-        raise InvalidFile(index + 1, problem + advice) from None
+        raise InvalidClusterFile(index + 1, problem + advice) from None
 
 
-class _Reader:
+class _YamlValueBuilder:
     """Builds `YamlValue` objects from PyYAML's parser events, and resolves aliases and merge keys."""
 
     def __init__(self, events: Iterator[Any]) -> None:
         self._events = events
-        self._characters = 0
+        self._expanded_character_count = 0
         self._anchors: dict[str, tuple[YamlValue, int]] = {}
         """Each anchor's value and expanded size. A value gets here only when it is complete, so it
         cannot contain itself.
@@ -160,24 +162,28 @@ class _Reader:
                 and not (value := self._read_value(event, 0)).is_null
             ):
                 if not found.is_null:
-                    raise InvalidFile(value.line, "a second document begins; remove the ---")
+                    raise InvalidClusterFile(value.line, "a second document begins; remove the ---")
                 found = value
         return found
 
     def _read_value(self, event: Any, depth: int) -> YamlValue:
         line = event.start_mark.line + 1
-        before = self._characters
+        before = self._expanded_character_count
         if isinstance(event, yaml.AliasEvent):
             if event.anchor not in self._anchors:
-                raise InvalidFile(line, f"the alias *{event.anchor} has no anchor before it")
+                raise InvalidClusterFile(line, f"the alias *{event.anchor} has no anchor before it")
             value, characters = self._anchors[event.anchor]
-            self._count_characters(line, characters)
+            self._count_against_size_limit(line, characters)
             return value
         if event.tag is not None:
-            raise InvalidFile(line, f"the tag {event.tag!r} is not supported; use quotes for text")
+            raise InvalidClusterFile(
+                line, f"the tag {event.tag!r} is not supported; use quotes for text"
+            )
         if depth > DEPTH_MAX:
-            raise InvalidFile(line, f"values are nested more than {DEPTH_MAX} levels deep")
-        self._count_characters(line, VALUE_OVERHEAD_CHARACTERS + len(getattr(event, "value", "")))
+            raise InvalidClusterFile(line, f"values are nested more than {DEPTH_MAX} levels deep")
+        self._count_against_size_limit(
+            line, VALUE_OVERHEAD_CHARACTERS + len(getattr(event, "value", ""))
+        )
         if isinstance(event, yaml.SequenceStartEvent):
             value = YamlValue(line, list(self._read_children(depth)))
         elif isinstance(event, yaml.MappingStartEvent):
@@ -187,18 +193,20 @@ class _Reader:
             if not event.style and _WORD_PROCESSOR_CHARACTERS.search(event.value):
                 raise replace(value, name="a value").refusal("straight quotes and ordinary spaces")
         if event.anchor is not None:
-            self._anchors[event.anchor] = value, self._characters - before
+            self._anchors[event.anchor] = value, self._expanded_character_count - before
         return value
 
     def _read_children(self, depth: int) -> Iterator[YamlValue]:
         while not isinstance(event := next(self._events), yaml.CollectionEndEvent):
             yield self._read_value(event, depth + 1)
 
-    def _count_characters(self, line: int, characters: int) -> None:
-        self._characters += characters
-        if self._characters > EXPANDED_CHARACTERS_MAX:
+    def _count_against_size_limit(self, line: int, characters: int) -> None:
+        self._expanded_character_count += characters
+        if self._expanded_character_count > EXPANDED_CHARACTERS_MAX:
             limit = f"{EXPANDED_CHARACTERS_MAX >> 20} MiB"
-            raise InvalidFile(line, f"the values and their aliases expand to more than {limit}")
+            raise InvalidClusterFile(
+                line, f"the values and their aliases expand to more than {limit}"
+            )
 
 
 def _build_mapping(keys_and_values: Iterator[YamlValue]) -> dict[str, YamlValue]:
@@ -207,7 +215,9 @@ def _build_mapping(keys_and_values: Iterator[YamlValue]) -> dict[str, YamlValue]
         if not isinstance(name := key.content, str):
             raise replace(key, name="a key").refusal("a name")
         if name in entries:
-            raise InvalidFile(key.line, f"{name[:100]!r} is already in line {entries[name].line}")
+            raise InvalidClusterFile(
+                key.line, f"{name[:100]!r} is already in line {entries[name].line}"
+            )
         entries[name] = YamlValue(key.line, value.content, name[:255], value.is_null)
     if "<<" in entries and not isinstance(entries["<<"].content, str):
         for merged in entries.pop("<<").elements():

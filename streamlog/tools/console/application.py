@@ -104,16 +104,16 @@ class Console:
         trusted_proxies: Iterable[str] = (),
     ) -> None:
         self.proxy = ProxySettings(public_url, trusted_proxies, [*PAGES, LOGIN, LOGOUT, STATIC])
-        self._guard = CrossSiteGuard(
+        self._cross_site_guard = CrossSiteGuard(
             filter(None, [*host_names, self.proxy.host_name]), self.proxy.host
         )
         self._sessions = ConsoleSessions(bootstrap, security)
         self._port = port
-        self._static = StaticFiles(packages=[("streamlog.tools.console", "static")])
+        self._static_files = StaticFiles(packages=[("streamlog.tools.console", "static")])
         self._request_limiter = FairLimiter(
             "requests", browser=ConcurrencyLimit(6, 24), account=ConcurrencyLimit(16, 64)
         )
-        self._read_limiter = FairLimiter(
+        self._record_read_limiter = FairLimiter(
             "reads of records", browser=ConcurrencyLimit(2, 6), account=ConcurrencyLimit(4, 16)
         )
         # A node takes 20 logins at a time from one address, and all of ours come from one address.
@@ -124,7 +124,7 @@ class Console:
             everybody=ConcurrencyLimit(12, 200),
         )
         self._read_only = read_only
-        self._users_only = users_only
+        self._requires_login = users_only
         for template in TEMPLATES.list_templates():  # No visitor waits for the compiler.
             TEMPLATES.get_template(template)
         self.application = Starlette(
@@ -136,7 +136,7 @@ class Console:
         await self._sessions.close()
 
     async def _handle_request(self, request: Request) -> Response:
-        if not self._guard.is_own_host(request.headers):
+        if not self._cross_site_guard.is_own_host(request.headers):
             advice = "unknown host name; start the console with --allow-host NAME\n"
             return PlainTextResponse(advice, 421, SECURITY_HEADERS)
         try:
@@ -145,7 +145,7 @@ class Console:
             return PlainTextResponse(f"{error}\n", 400, SECURITY_HEADERS)
         path = without_prefix(f"/{request.path_params['path']}", prefix)
         if file := _STATIC_FILE.fullmatch(path):
-            return await self._static.get_response(file[1], request.scope)
+            return await self._static_files.get_response(file[1], request.scope)
         return await self._handle_page_request(request, prefix, path)
 
     async def _handle_page_request(self, request: Request, prefix: str, path: str) -> Response:
@@ -154,13 +154,13 @@ class Console:
         session = await self._sessions.of(cookie)
         query = RequestFields(request.query_params)
         shown = {
-            "token": self._guard.csrf_token_for(cookie),
+            "token": self._cross_site_guard.csrf_token_for(cookie),
             "read_only": self._read_only,
             "is_logged_in": session is not self._sessions.anonymous,
             "notice": session.confirmations.take(query["done"]),
         }
         caller = Requester(session.account or self.proxy.visitor_address(request), sent)
-        visit = PageVisit(path, query, session, shown, caller, self._read_limiter, prefix)
+        visit = PageVisit(path, query, session, shown, caller, self._record_read_limiter, prefix)
         try:
             async with self._request_limiter.acquire(caller):
                 response = await self._route(request, visit, cookie)
@@ -182,7 +182,7 @@ class Console:
         is_post = request.method == "POST"
         if is_post:
             visit.form = await _read_form(request)
-            if not self._guard.is_own_form(request.headers, cookie, visit.form["token"]):
+            if not self._cross_site_guard.is_own_form(request.headers, cookie, visit.form["token"]):
                 raise RequestRefused(
                     403,
                     "this form came from another site, or was opened before the console started, so"
@@ -202,7 +202,7 @@ class Console:
             raise RequestRefused(404, f"there is no page {visit.path}")
         # Check the login on every request, so that a revoked user cannot see cached surveys.
         visit.shown["identity"] = identity = await visit.admin.who_am_i()
-        if self._users_only and not identity.principal.startswith(USER_PREFIX):
+        if self._requires_login and not identity.principal.startswith(USER_PREFIX):
             if identity.authentication != "off":
                 return RedirectResponse(visit.url(LOGIN, next=visit.here()), 303)
             raise RequestRefused(

@@ -18,7 +18,7 @@ from streamlog.tools.console.charts import (
     combine_series,
 )
 from streamlog.tools.console.group_state import GroupBadge, current_stall, group_badge
-from streamlog.tools.console.surveys import ConsoleSurvey
+from streamlog.tools.console.surveys import BackgroundQuery
 from streamlog.tools.console.visit import PageVisit
 from streamlog.tools.doctor.replicas import has_exact_record_counts
 
@@ -68,7 +68,7 @@ def lag_sort_key(lag: ConsumerGroupLag | None) -> tuple[float, int]:
     return (0, 0) if lag is None else (-(lag.seconds or 0), -(lag.records or 0))
 
 
-async def storage_survey(visit: PageVisit) -> ConsoleSurvey[ClusterStorage]:
+async def query_storage_totals(visit: PageVisit) -> BackgroundQuery[ClusterStorage]:
     """Return the cached background query for the storage totals of nodes and topics.
 
     It needs the permission to describe the cluster.
@@ -76,7 +76,7 @@ async def storage_survey(visit: PageVisit) -> ConsoleSurvey[ClusterStorage]:
     return await visit.survey("storage", lambda: _collect_storage(visit.admin))
 
 
-async def lag_survey(visit: PageVisit) -> ConsoleSurvey[dict[str, ConsumerGroupLag]]:
+async def query_group_lags(visit: PageVisit) -> BackgroundQuery[dict[str, ConsumerGroupLag]]:
     """Return the cached background query for each consumer group's lag.
 
     Its result omits the groups whose coordinator does not answer.

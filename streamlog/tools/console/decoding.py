@@ -61,7 +61,7 @@ class DecodedContent:
         return preview(self.decoded or self.stored)
 
 
-class Previews(NamedTuple):
+class KeyValuePreview(NamedTuple):
     """The shortened key and value of a record, for a row in a list."""
 
     key: str | None
@@ -102,10 +102,11 @@ class RecordDecoder:
             results += await asyncio.to_thread(_run_time_slice, pending)
         return results
 
-    async def previews(self, records: Sequence[HasKeyAndValue]) -> list[Previews]:
+    async def previews(self, records: Sequence[HasKeyAndValue]) -> list[KeyValuePreview]:
         """Return a one-line preview of each record's decoded key and value, for a table of records."""
         return await self.each(
-            records, lambda r: Previews(self.content(r.key).preview, self.content(r.value).preview)
+            records,
+            lambda r: KeyValuePreview(self.content(r.key).preview, self.content(r.value).preview),
         )
 
     async def opened(self, record: ConsumerRecord) -> DecodedRecord:

@@ -15,7 +15,7 @@ from typing import Final
 
 from starlette.datastructures import Headers
 
-from streamlog.model.hosts import is_known_host
+from streamlog.model.hosts import is_allowed_host_header
 
 SECURITY_HEADERS: Final = {
     "Content-Security-Policy": "default-src 'none'; script-src 'self'; style-src 'self';"
@@ -39,16 +39,16 @@ class CrossSiteGuard:
 
     def __init__(self, host_names: Iterable[str], public_host: str = "") -> None:
         self._public_host = public_host
-        self._names = {name.lower() for name in host_names}
-        self._secret = secrets.token_bytes(32)
+        self._allowed_host_names = {name.lower() for name in host_names}
+        self._csrf_secret = secrets.token_bytes(32)
 
     def is_own_host(self, headers: Headers) -> bool:
         """Return whether the request's Host header names this console. This stops DNS rebinding."""
-        return is_known_host(headers.get("host", ""), self._names)
+        return is_allowed_host_header(headers.get("host", ""), self._allowed_host_names)
 
     def csrf_token_for(self, cookie: str) -> str:
         """Return the CSRF token for the forms of the visitor with this cookie."""
-        return hmac.new(self._secret, cookie.encode(), "sha256").hexdigest()
+        return hmac.new(self._csrf_secret, cookie.encode(), "sha256").hexdigest()
 
     def is_own_form(self, headers: Headers, cookie: str, token: str) -> bool:
         """Return whether a form comes from a page that the console served to this visitor."""

@@ -38,7 +38,7 @@ class ProxySettings:
     """
 
     def __init__(self, public_url: str, trusted: Iterable[str], own_paths: Iterable[str]) -> None:
-        self._own_paths = tuple(own_paths)
+        self._console_paths = tuple(own_paths)
         self._trusted_networks = [_parse_network(each) for each in (*_LOOPBACK, *trusted)]
         self.scheme = self.host_name = self.host = ""
         """The parts of the public URL. `host` has the port, as a browser's Origin does."""
@@ -94,7 +94,7 @@ class ProxySettings:
                 f"{what} is not allowed. Give a URL such as https://ops.example.com/streamlog, or a"
                 f" path such as /streamlog of up to {PREFIX_CHARACTERS_MAX} letters, digits and ._~-/"
             )
-        if prefix and any(without_prefix(each, prefix) != each for each in self._own_paths):
+        if prefix and any(without_prefix(each, prefix) != each for each in self._console_paths):
             raise ValueError(
                 f"{what} is not allowed, because the console itself has a page under {prefix}."
                 " Choose another prefix, such as /streamlog"

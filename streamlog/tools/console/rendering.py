@@ -48,7 +48,7 @@ def timestamp_text(unix_ms: int, timespec: str = "seconds") -> str:
     return at.isoformat(" ", timespec).removesuffix("+00:00")
 
 
-def _or_dash(form: Callable[..., str]) -> Callable[..., str]:
+def _with_dash_for_missing(form: Callable[..., str]) -> Callable[..., str]:
     """Wrap a formatter so that it returns a dash for a missing value."""
 
     def written(value: Any, *arguments: Any) -> str:
@@ -77,11 +77,11 @@ TEMPLATES: Final = jinja2.Environment(
 )
 TEMPLATES.globals.update(values=values, software=SOFTWARE)
 TEMPLATES.filters.update(
-    number=_or_dash("{:,}".format),
-    compact=_or_dash(compact_number_text),
+    number=_with_dash_for_missing("{:,}".format),
+    compact=_with_dash_for_missing(compact_number_text),
     counted=partial(format_count, grouped=True),
-    size=_or_dash(format_size),
-    duration=_or_dash(format_duration),
-    seconds=_or_dash(seconds_text),
-    moment=_or_dash(timestamp_text),
+    size=_with_dash_for_missing(format_size),
+    duration=_with_dash_for_missing(format_duration),
+    seconds=_with_dash_for_missing(seconds_text),
+    moment=_with_dash_for_missing(timestamp_text),
 )

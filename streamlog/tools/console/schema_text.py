@@ -39,7 +39,7 @@ def schema_lines(schema: SchemaDefinition) -> list[str]:
     """Return a schema's text as lines for display. JSON, which is stored on one line, is indented."""
     if schema.schema_type == "PROTOBUF":
         return schema.text.rstrip("\n").split("\n")
-    return list(_json_lines("", json.loads(schema.text), "", 0))
+    return list(_indented_json_lines("", json.loads(schema.text), "", 0))
 
 
 def lines_with_references(schema: SchemaDefinition) -> list[str]:
@@ -64,7 +64,7 @@ def diff_lines(old: Sequence[str], new: Sequence[str]) -> list[DiffLine]:
     return [] if old == new else list(islice(_iter_diff_lines(old, new), LINES_MAX + 1))
 
 
-def _json_lines(label: str, value: Any, end: str, depth: int) -> Iterator[str]:
+def _indented_json_lines(label: str, value: Any, end: str, depth: int) -> Iterator[str]:
     start = "  " * min(depth, INDENT_LEVELS_MAX)
     line = f"{start}{label}{_dumps(value)}"
     # The top levels always break, so that each field has a line of its own in every version.
@@ -80,7 +80,7 @@ def _json_lines(label: str, value: Any, end: str, depth: int) -> Iterator[str]:
         items = [("", item) for item in value]
     yield f"{start}{label}{brackets[0]}"
     for number, (name, item) in enumerate(items, 1):
-        yield from _json_lines(name, item, "," * (number < len(items)), depth + 1)
+        yield from _indented_json_lines(name, item, "," * (number < len(items)), depth + 1)
     yield f"{start}{brackets[1]}{end}"
 
 
@@ -116,9 +116,9 @@ class _BoundedMatcher(SequenceMatcher[str]):
 
     def __init__(self, old: list[str], new: list[str]) -> None:
         super().__init__(None, old, new)
-        self._old = old
+        self._old_lines = old
         self._new = new
-        self._end_s = time.monotonic() + COMPARE_TIMEOUT_S
+        self._deadline_s = time.monotonic() + COMPARE_TIMEOUT_S
 
     def find_longest_match(
         self, alo: int = 0, ahi: int | None = None, blo: int = 0, bhi: int | None = None
@@ -127,13 +127,13 @@ class _BoundedMatcher(SequenceMatcher[str]):
 
         Otherwise run difflib's search, or report no match if the time or size limit is exceeded.
         """
-        old = self._old[alo:ahi]
+        old = self._old_lines[alo:ahi]
         new = self._new[blo:bhi]
         if size := _common_prefix_length(old, new):
             return Match(alo, blo, size)
         if size := _common_prefix_length(old[::-1], new[::-1]):
             return Match(alo + len(old) - size, blo + len(new) - size, size)
-        if max(len(old), len(new)) > COMPARED_LINES_MAX or time.monotonic() > self._end_s:
+        if max(len(old), len(new)) > COMPARED_LINES_MAX or time.monotonic() > self._deadline_s:
             return Match(alo, blo, 0)
         return super().find_longest_match(alo, ahi, blo, bhi)
 

@@ -21,7 +21,7 @@ from itertools import compress, islice
 from typing import Final, NamedTuple
 
 from streamlog.client import Client, Consumer, ConsumerRecord, TopicPartition
-from streamlog.client.scan import OffsetRange, Scan
+from streamlog.client.scan import OffsetRange, OffsetRangeScan
 from streamlog.tools.console.decoding import RecordDecoder
 
 PAGE_RECORDS: Final = 50
@@ -87,20 +87,20 @@ class SearchPage:
     remaining: RemainingOffsets
 
 
-def offsets_in(remaining: RemainingOffsets) -> int:
+def count_offsets(remaining: RemainingOffsets) -> int:
     """Return the total number of offsets in the ranges."""
     return sum(map(len, remaining.values()))
 
 
-def page_consumer(client: Client) -> Consumer:
+def low_prefetch_consumer(client: Client) -> Consumer:
     """Return a consumer that prefetches little, because a page needs only a few records."""
     return client.consumer(below_start="earliest", prefetch_bytes=1 << 20, response_bytes=1 << 17)
 
 
 async def record_at(client: Client, pair: TopicPartition, offsets: range) -> ConsumerRecord | None:
     """Return the first record within the offsets, or None. Raises ClientError."""
-    async with page_consumer(client) as consumer:
-        scan = Scan(consumer, [OffsetRange(pair, offsets.start, offsets.stop)])
+    async with low_prefetch_consumer(client) as consumer:
+        scan = OffsetRangeScan(consumer, [OffsetRange(pair, offsets.start, offsets.stop)])
         async with aclosing(scan.records()) as batches:
             async for batch in batches:
                 return batch.records[0]
@@ -124,7 +124,7 @@ async def search(
     hits: dict[TopicPartition, list[RecordPreview]] = {pair: [] for pair in unread}
     size = PAGE_RECORDS + 1
     deadline_s = time.monotonic() + SEARCH_TIME_LIMIT_S
-    async with page_consumer(client) as consumer:
+    async with low_prefetch_consumer(client) as consumer:
         while windows := {pair: each[:size][::step] for pair, each in unread.items() if each}:
             begun_s = time.monotonic()
             read = await _search_windows(consumer, decoder, windows, wanted, newest=newest)
@@ -148,7 +148,7 @@ async def search(
         if (left := next((row for row in found if row not in shown), None)) is not None:
             unread[pair] = range(left.offset, unread[pair].stop, step)
     rest = {pair: offsets[::step] for pair, offsets in unread.items() if offsets}
-    return SearchPage(rows, offsets_in(remaining) - offsets_in(rest), rest)
+    return SearchPage(rows, count_offsets(remaining) - count_offsets(rest), rest)
 
 
 async def _search_windows(
@@ -165,7 +165,9 @@ async def _search_windows(
     """
     found = {pair: deque[RecordPreview](maxlen=PAGE_RECORDS) for pair in windows}
     consumer.assign([])  # This clears the partitions that the last scan paused.
-    scan = Scan(consumer, [OffsetRange(p, each.start, each.stop) for p, each in windows.items()])
+    scan = OffsetRangeScan(
+        consumer, [OffsetRange(p, each.start, each.stop) for p, each in windows.items()]
+    )
     async for topic, partition, records in scan.records():
         rows = found[TopicPartition(topic, partition)]
         match_flags = await decoder.each(records, partial(wanted.matches, decoder))

@@ -16,7 +16,7 @@ from streamlog.client.schemas.cache import SchemaCache
 from streamlog.model.access.entries import USER_PREFIX
 from streamlog.tools.console.fairness import NOBODY, Requester, key_to_evict
 from streamlog.tools.console.search import RemainingOffsets
-from streamlog.tools.console.surveys import SurveyCache
+from streamlog.tools.console.surveys import BackgroundQueryCache
 
 T = TypeVar("T")
 
@@ -35,7 +35,7 @@ def new_cookie() -> str:
     return secrets.token_urlsafe(32)
 
 
-class LinkedValueStore(Generic[T]):
+class UrlValueStore(Generic[T]):
     """Keeps values, such as search cursors, under random names, so that a URL can refer to them.
 
     Beyond STORED_VALUES_MAX values, the oldest value of the visitor who has the most is evicted.
@@ -74,10 +74,10 @@ class ConsoleSession:
         """The session's own schema cache, because users may read different subjects."""
         self.account = ""
         """The user or address whose limits apply to the session, or "" for the anonymous session."""
-        self.surveys = SurveyCache()
-        self.cursors = LinkedValueStore[RemainingOffsets]()
-        self.confirmations = LinkedValueStore[str]()
-        self.ends_at_s = time.monotonic() + LIFETIME_S
+        self.surveys = BackgroundQueryCache()
+        self.cursors = UrlValueStore[RemainingOffsets]()
+        self.confirmations = UrlValueStore[str]()
+        self.expires_at_s = time.monotonic() + LIFETIME_S
 
     async def close(self) -> None:
         """Cancel the session's calls, and close its connections."""
@@ -102,7 +102,7 @@ class ConsoleSessions:
         """Return the cookie's session, or the anonymous one if the cookie is unknown or expired."""
         while self._by_cookie:
             oldest, session = next(iter(self._by_cookie.items()))
-            if session.ends_at_s > time.monotonic():
+            if session.expires_at_s > time.monotonic():
                 break
             await self.log_out(oldest)
         return self._by_cookie.get(cookie, self.anonymous)

@@ -31,7 +31,7 @@ RESULT_AGE_S_MAX: Final = 120
 """A result that is older than this is not shown while the next one is pending."""
 
 
-class ConsoleSurvey(Generic[T]):
+class BackgroundQuery(Generic[T]):
     """A costly query to the cluster that runs in the background, with its cached result.
 
     The result is in `value` or `error`. Both are None while there is no recent result.
@@ -44,7 +44,7 @@ class ConsoleSurvey(Generic[T]):
         self.value: T | None = None
         self.error: Exception | None = None
         self.task: asyncio.Task[None] | None = None
-        self._last_duration_s = self._pause_s = 0.0
+        self._last_duration_s = self._cooldown_s = 0.0
         self._answered_at_s = -inf
 
     @property
@@ -64,16 +64,16 @@ class ConsoleSurvey(Generic[T]):
         age_s = time.monotonic() - self._answered_at_s
         if age_s > RESULT_AGE_S_MAX:
             self.value = self.error = None
-        if not self._is_running and age_s > self._pause_s:
+        if not self._is_running and age_s > self._cooldown_s:
             self.task = asyncio.create_task(self._run(run_query))
         if self.task is not None and self._is_running and self._last_duration_s < wait_s:
             await asyncio.wait([self.task], timeout=wait_s)
         if self.task is not None and self.task.done() and not self.task.cancelled():
             self.task.result()  # Raise any unexpected exception of the task.
 
-    def end_pause(self) -> None:
+    def end_cooldown(self) -> None:
         """End the cooldown after the last run, so that the next `refresh_if_due` runs the query."""
-        self._pause_s = 0
+        self._cooldown_s = 0
 
     async def _run(self, run_query: Callable[[], Awaitable[T]]) -> None:
         begun_s = time.monotonic()
@@ -90,22 +90,22 @@ class ConsoleSurvey(Generic[T]):
         self._answered_at_s = time.monotonic()
         self._last_duration_s = self._answered_at_s - begun_s
         cost_s = 0 if self.error else time.thread_time() - used_s
-        self._pause_s = min(max(PAUSE_S_MIN, PAUSE_FACTOR * cost_s), PAUSE_S_MAX)
+        self._cooldown_s = min(max(PAUSE_S_MIN, PAUSE_FACTOR * cost_s), PAUSE_S_MAX)
 
 
-class SurveyCache:
+class BackgroundQueryCache:
     """The background queries of one console session, with their cached results, by key.
 
     A key must include everything that its query depends on.
     """
 
     def __init__(self) -> None:
-        self._by_key: dict[Hashable, ConsoleSurvey[Any]] = {}
-        self._cancelled: set[asyncio.Task[None]] = set()
+        self._by_key: dict[Hashable, BackgroundQuery[Any]] = {}
+        self._cancelled_tasks: set[asyncio.Task[None]] = set()
 
-    def of(self, key: Hashable, caller: Requester = NOBODY) -> ConsoleSurvey[Any]:
+    def of(self, key: Hashable, caller: Requester = NOBODY) -> BackgroundQuery[Any]:
         """Return the background query with this key, and create it if it is not cached."""
-        survey = self._by_key.pop(key) if key in self._by_key else ConsoleSurvey[Any](caller)
+        survey = self._by_key.pop(key) if key in self._by_key else BackgroundQuery[Any](caller)
         survey.is_shared |= survey.owner != caller
         self._by_key[key] = survey
         if len(self._by_key) > SURVEYS_MAX:
@@ -121,16 +121,16 @@ class SurveyCache:
             if survey.owner == caller and not survey.is_shared:
                 self._drop(key)
             else:
-                survey.end_pause()
+                survey.end_cooldown()
 
     async def close(self) -> None:
         """Cancel all running background queries, and wait until they have ended."""
         for key in list(self._by_key):
             self._drop(key)
-        await asyncio.gather(*self._cancelled, return_exceptions=True)
+        await asyncio.gather(*self._cancelled_tasks, return_exceptions=True)
 
     def _drop(self, key: Hashable) -> None:
         task = self._by_key.pop(key).task
         if task is not None and task.cancel():
-            self._cancelled.add(task)
-            task.add_done_callback(self._cancelled.discard)
+            self._cancelled_tasks.add(task)
+            task.add_done_callback(self._cancelled_tasks.discard)

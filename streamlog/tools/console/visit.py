@@ -17,7 +17,7 @@ from streamlog.tools.console.decoding import RecordDecoder
 from streamlog.tools.console.fairness import FairLimiter, Requester
 from streamlog.tools.console.rendering import TEMPLATES, url
 from streamlog.tools.console.sessions import ConsoleSession
-from streamlog.tools.console.surveys import ConsoleSurvey
+from streamlog.tools.console.surveys import BackgroundQuery
 
 T = TypeVar("T")
 
@@ -79,7 +79,7 @@ class PageVisit:
     reads: FairLimiter
     prefix: str = ""
     form: RequestFields = field(default_factory=RequestFields)
-    _surveys: list[ConsoleSurvey[Any]] = field(default_factory=list)
+    _surveys: list[BackgroundQuery[Any]] = field(default_factory=list)
     _started_at_s: float = field(default_factory=time.monotonic)
 
     def __post_init__(self) -> None:
@@ -87,12 +87,12 @@ class PageVisit:
 
     async def survey(
         self, key: Hashable, run_query: Callable[[], Awaitable[T]]
-    ) -> ConsoleSurvey[T]:
+    ) -> BackgroundQuery[T]:
         """Return the cached background query for `key`, and run it again if a refresh is due.
 
         Wait only briefly for the result, so that a slow query does not delay the page.
         """
-        survey: ConsoleSurvey[T] = self.session.surveys.of(key, self.caller)
+        survey: BackgroundQuery[T] = self.session.surveys.of(key, self.caller)
         self._surveys.append(survey)
         patience_s = REFRESH_WAIT_S if self.query["wait"] else FIRST_LOAD_WAIT_S
         await survey.refresh_if_due(run_query, self._started_at_s + patience_s - time.monotonic())
@@ -102,23 +102,23 @@ class PageVisit:
         """Return a decoder of records, which knows only the schemas that this visitor may read."""
         return RecordDecoder(self.session.schemas)
 
-    def read_slot(self) -> AbstractAsyncContextManager[None]:
+    def acquire_read_slot(self) -> AbstractAsyncContextManager[None]:
         """Return a context manager that limits how many reads of records a visitor runs at once.
 
         Reading records is the console's most costly work.
         """
         return self.reads.acquire(self.caller)
 
-    async def reading_survey(
+    async def read_in_background(
         self, key: Hashable, run_query: Callable[[], Awaitable[T]]
-    ) -> ConsoleSurvey[T]:
+    ) -> BackgroundQuery[T]:
         """Run a background query that reads records, within the visitor's limit on such reads.
 
         The query is cached for each account separately, so that no account waits for another's limit.
         """
 
         async def in_turn() -> T:
-            async with self.read_slot():
+            async with self.acquire_read_slot():
                 return await run_query()
 
         # A browser has no cookie during its first request, so the cookie is not part of the key.

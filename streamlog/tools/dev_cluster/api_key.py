@@ -7,7 +7,7 @@ from streamlog.tools.certs import files
 from streamlog.tools.local_cluster import ADMIN, LocalCluster
 
 
-async def provide_api_key(cluster: LocalCluster) -> None:
+async def ensure_admin_api_key(cluster: LocalCluster) -> None:
     """Create an API key for the admin user in the token file, unless the file has a valid key.
 
     Raises ClientError.

@@ -22,18 +22,18 @@ _WARNING: Final = re.compile(
 _TOPIC: Final = re.compile(r'(?: topic=|"topic": )(\S+)')
 
 
-class ClientWarnings:
+class KafkaClientWarningReader:
     """Follows the nodes' log files for warnings about misconfigured Kafka clients.
 
     Lines that were logged before this object was created are ignored.
     """
 
     def __init__(self, logs: Iterable[Path]) -> None:
-        self._positions = dict.fromkeys(logs, 0)
+        self._read_positions = dict.fromkeys(logs, 0)
         self._seen: set[tuple[str, ...]] = set()
-        for log in self._positions:
+        for log in self._read_positions:
             with suppress(OSError):
-                self._positions[log] = log.stat().st_size
+                self._read_positions[log] = log.stat().st_size
 
     def read_new(self) -> list[str]:
         """Return the warnings logged since the last call, each prefixed with its log file's path.
@@ -41,7 +41,7 @@ class ClientWarnings:
         Each kind of warning is returned only once per topic.
         """
         found = []
-        for log in self._positions:
+        for log in self._read_positions:
             for line in self._new_lines(log):
                 if (warning := _WARNING.match(line)) and len(self._seen) < WARNINGS_MAX:
                     subject = (warning[1], *_TOPIC.findall(line))
@@ -53,11 +53,11 @@ class ClientWarnings:
     def _new_lines(self, log: Path) -> list[str]:
         try:
             with log.open("rb") as file:
-                file.seek(self._positions[log])
+                file.seek(self._read_positions[log])
                 data = file.read(READ_BYTES_MAX)
         except OSError:
             return []
         if len(data) < READ_BYTES_MAX or b"\n" in data:
             data = data[: data.rfind(b"\n") + 1]  # The node is still writing the rest.
-        self._positions[log] += len(data)
+        self._read_positions[log] += len(data)
         return data.decode(errors="replace").splitlines()

@@ -29,7 +29,7 @@ def nodes_to_start(directory: Path, requested: int | None, note: NoteCallback) -
     if directory.exists() and not directory.is_dir():
         raise CommandFailed(f"{directory} is a file, not a directory", EXIT_USAGE)
     if (directory / IDENTITY_FILE).exists():
-        raise CommandFailed(_single_node_directory_text(directory), EXIT_USAGE)
+        raise CommandFailed(_wrong_directory_message(directory), EXIT_USAGE)
     nodes = sorted(
         int(number)
         for path in directory.glob(f"node-*/{IDENTITY_FILE}")
@@ -86,7 +86,7 @@ def refuse_cluster_directory(directory: Path) -> None:
         )
 
 
-def _single_node_directory_text(directory: Path) -> str:
+def _wrong_directory_message(directory: Path) -> str:
     if directory.name.startswith("node-") and directory.with_suffix(".log").exists():
         return (
             f"{directory} is one node of a cluster: streamlog dev --data-dir"

@@ -37,12 +37,12 @@ CLUSTER_SUBJECT: Final = "the cluster"
 TOPICS_SUBJECT: Final = "topics"
 EXCHANGES_SUBJECT: Final = "exchanges"
 DEAD_LETTERS_SUBJECT: Final = "the dead letters of"
-"""Subjects of requests, as `SurveyGap.subject` names them."""
+"""Subjects of requests, as `FailedSurveyRequest.subject` names them."""
 DEAD_LETTERS_MAX: Final = 100
 """The doctor counts at most this many dead letters per queue."""
 
 
-class GapCause(StrEnum):
+class RequestFailureCause(StrEnum):
     """Why one of the doctor's requests failed: a refused login, missing permissions, or another error."""
 
     LOGIN = "login"
@@ -51,11 +51,11 @@ class GapCause(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class SurveyGap:
+class FailedSurveyRequest:
     """A request that failed, so that part of the cluster was not checked."""
 
     subject: str
-    cause: GapCause
+    cause: RequestFailureCause
     detail: str
 
 
@@ -101,7 +101,7 @@ class ClusterFacts:
     """
     principal: str = ""
     """The user who ran the survey. It is empty without a login."""
-    gaps: Sequence[SurveyGap] = ()
+    gaps: Sequence[FailedSurveyRequest] = ()
     sqs_dead_letters: Mapping[str, SqsDeadLetterQueue] = field(default_factory=dict)
     """The SQS dead-letter queues, by source queue. These sources are not in `dead_letters`."""
     held_subscriptions: Mapping[str, Sequence[StalledSubscription]] = field(default_factory=dict)

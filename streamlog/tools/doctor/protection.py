@@ -39,7 +39,7 @@ _SECURING_STEPS: Final[tuple[tuple[Callable[[NodeSecurity], bool], str], ...]] =
 
 
 @dataclass(frozen=True, slots=True)
-class ClusterProtection:
+class ClusterSecurityState:
     """The state of TLS and authentication across the nodes of a cluster."""
 
     version: int
@@ -50,7 +50,7 @@ class ClusterProtection:
     """
 
     @classmethod
-    def of(cls, facts: ClusterFacts) -> ClusterProtection:
+    def of(cls, facts: ClusterFacts) -> ClusterSecurityState:
         """Collect the security settings that the nodes reported."""
         reported = {each.node_id: each.security for each in facts.health_reports}
         version = facts.cluster.cluster_version if facts.cluster else 0

@@ -134,7 +134,7 @@ def find_stall(group: GroupDescription, now_ms: int) -> GroupStall:
     )
 
 
-def transaction_remark(group: GroupDescription, explained: Container[str] = ()) -> str:
+def describe_transaction_wait(group: GroupDescription, explained: Container[str] = ()) -> str:
     """Return a clause that names the group's partitions that wait for an open transaction, or "".
 
     Short waits are left out. So are the partitions in `explained`, which are named like "orders/0".

@@ -1,4 +1,4 @@
-"""Collects `ClusterFacts` from a cluster within a time limit, and records each failed request as a `SurveyGap`.
+"""Collects `ClusterFacts` from a cluster within a time limit, and records each failed request as a `FailedSurveyRequest`.
 
 Invariant: no request changes the cluster.
 """
@@ -28,7 +28,7 @@ from streamlog.client import (
     TopicUnknown,
     TransactionListing,
 )
-from streamlog.client.queues.sqs_dead_letters import SqsDeadLetterQueue, sqs_dead_letter_queue
+from streamlog.client.queues.sqs_dead_letters import SqsDeadLetterQueue, find_sqs_dead_letter_queue
 from streamlog.model.access.entries import ROLE_PREFIX, USER_PREFIX, Operation, ResourceType
 from streamlog.model.cluster_version import VERSION_WITH_MQTT
 from streamlog.model.internal_topics import MESSAGING_TOPIC, TRANSACTIONS_TOPIC, is_internal
@@ -39,9 +39,9 @@ from streamlog.tools.doctor.facts import (
     EXCHANGES_SUBJECT,
     TOPICS_SUBJECT,
     ClusterFacts,
-    GapCause,
+    FailedSurveyRequest,
     MessagingFacts,
-    SurveyGap,
+    RequestFailureCause,
 )
 from streamlog.tools.doctor.subscriptions import SNS_PREFIX, find_stalled_subscriptions
 
@@ -63,7 +63,7 @@ class DoctorSurvey:
 
     def __init__(self, admin: Admin, now_ms: int) -> None:
         self.admin = admin
-        self.gaps: list[SurveyGap] = []
+        self.gaps: list[FailedSurveyRequest] = []
         self._now_ms = now_ms
         self._loop = asyncio.get_running_loop()
         self._deadline_s = self._loop.time() + TOTAL_TIMEOUT_MS / 1_000
@@ -89,13 +89,15 @@ class DoctorSurvey:
         except (GroupUnknown, QueueUnknown, TopicUnknown):
             pass
         except AuthenticationFailed as error:
-            self.gaps.append(SurveyGap(subject, GapCause.LOGIN, str(error)))
+            self.gaps.append(FailedSurveyRequest(subject, RequestFailureCause.LOGIN, str(error)))
         except PermissionDenied as error:
-            self.gaps.append(SurveyGap(subject, GapCause.RIGHTS, str(error)))
+            self.gaps.append(FailedSurveyRequest(subject, RequestFailureCause.RIGHTS, str(error)))
         except ClientError as error:
-            self.gaps.append(SurveyGap(subject, GapCause.FAILURE, str(error)))
+            self.gaps.append(FailedSurveyRequest(subject, RequestFailureCause.FAILURE, str(error)))
         except TimeoutError:
-            self.gaps.append(SurveyGap(subject, GapCause.FAILURE, "no answer in time"))
+            self.gaps.append(
+                FailedSurveyRequest(subject, RequestFailureCause.FAILURE, "no answer in time")
+            )
         return None
 
     async def request_each(
@@ -140,7 +142,9 @@ class DoctorSurvey:
         A user who may not describe the cluster still gets the facts that it is allowed to see.
         """
         cluster = await self.request(CLUSTER_SUBJECT, self.admin.describe_cluster)
-        if cluster is None and all(gap.cause is not GapCause.RIGHTS for gap in self.gaps):
+        if cluster is None and all(
+            gap.cause is not RequestFailureCause.RIGHTS for gap in self.gaps
+        ):
             return ClusterFacts(self._now_ms, gaps=tuple(self.gaps))
         facts, principal = await asyncio.gather(
             self.nodes(cluster), self._check_permissions(cluster)
@@ -195,8 +199,10 @@ class DoctorSurvey:
         )
         if exchanges == []:  # The built-in exchanges always exist.
             self.gaps.append(
-                SurveyGap(
-                    EXCHANGES_SUBJECT, GapCause.RIGHTS, "the user may not describe any exchange"
+                FailedSurveyRequest(
+                    EXCHANGES_SUBJECT,
+                    RequestFailureCause.RIGHTS,
+                    "the user may not describe any exchange",
                 )
             )
         connected = connections.items if connections else ()
@@ -262,7 +268,7 @@ class DoctorSurvey:
     async def _count_dead_letters(self, queue: str) -> int | SqsDeadLetterQueue:
         """Return a queue's number of dead letters, or its SQS dead-letter queue if it uses one."""
         count = partial(self.admin.redrive_dead_letters, limit=DEAD_LETTERS_MAX, validate_only=True)
-        return await sqs_dead_letter_queue(self.admin, queue) or await count(queue)
+        return await find_sqs_dead_letter_queue(self.admin, queue) or await count(queue)
 
     async def _check_permissions(self, cluster: ClusterDescription | None) -> str:
         """Return the user's principal, and add to `gaps` if the user may not describe everything.
@@ -290,5 +296,5 @@ class DoctorSurvey:
             ]
             if not (allowed and all(allowed)):
                 detail = f"{me.principal} may not describe every {kind.name.lower()}"
-                self.gaps.append(SurveyGap(subject, GapCause.RIGHTS, detail))
+                self.gaps.append(FailedSurveyRequest(subject, RequestFailureCause.RIGHTS, detail))
         return me.principal

@@ -19,7 +19,7 @@ from dataclasses import asdict, dataclass
 from typing import Any, Final, Literal, TypeVar
 
 from streamlog.client import Client, ConditionFailed, ConsumerRecord, TopicPartition
-from streamlog.client.scan import OffsetRange, Scan
+from streamlog.client.scan import OffsetRange, OffsetRangeScan
 from streamlog.model.command_failure import CommandFailed
 
 CHECKPOINT_TOPIC_SUFFIX: Final = ".kafka-import"
@@ -37,7 +37,7 @@ OffsetRuns = tuple[tuple[int, int], ...]
 """Source offsets, as ascending half-open ranges."""
 
 
-def runs_of(offsets: Iterable[int]) -> OffsetRuns:
+def consecutive_offset_ranges(offsets: Iterable[int]) -> OffsetRuns:
     """Group ascending offsets into half-open ranges of consecutive offsets."""
     runs: list[tuple[int, int]] = []
     for offset in offsets:
@@ -153,7 +153,7 @@ class ImportDestination:
         async with self.client.consumer(
             below_start="earliest", prefetch_bytes=READ_AHEAD_BYTES, response_bytes=READ_AHEAD_BYTES
         ) as consumer:
-            async for batch in Scan(consumer, [OffsetRange(pair, start, end)]).records():
+            async for batch in OffsetRangeScan(consumer, [OffsetRange(pair, start, end)]).records():
                 for record in batch.records:
                     yield record
 
@@ -166,38 +166,46 @@ class CheckpointLog:
     def __init__(self, destination: ImportDestination, pair: TopicPartition) -> None:
         self._destination = destination
         self._topic = pair.topic
-        self._pair = TopicPartition(checkpoint_topic(pair.topic), pair.partition)
+        self._checkpoint_partition = TopicPartition(checkpoint_topic(pair.topic), pair.partition)
         self._end = self._fence_checked_offset = 0
 
     async def last(self) -> ImportCheckpoint | None:
         """Return the newest checkpoint, or None."""
-        end = await self._destination.offset(self._pair, "latest")
+        end = await self._destination.offset(self._checkpoint_partition, "latest")
         while end > 0:
             start = max(0, end - 16)
             found = [
-                each async for each in self._destination.read(self._pair, start, end) if each.value
+                each
+                async for each in self._destination.read(self._checkpoint_partition, start, end)
+                if each.value
             ]
             if found:
                 return self._parse_checkpoint(found[-1])
             end = start
         return None
 
-    async def find_first_reaching(self, position: int) -> ImportCheckpoint | None:
+    async def find_at_source_offset(self, position: int) -> ImportCheckpoint | None:
         """Return the oldest checkpoint whose import had reached this Kafka offset, or None."""
-        at = await self._destination.offset(self._pair, position + 1)
-        found = [each async for each in self._destination.read(self._pair, at, at + 1)]
+        at = await self._destination.offset(self._checkpoint_partition, position + 1)
+        found = [
+            each async for each in self._destination.read(self._checkpoint_partition, at, at + 1)
+        ]
         return self._parse_checkpoint(found[0]) if found else None
 
     async def write_fence(self) -> None:
         """Append an empty record that stops any earlier importer from writing further checkpoints."""
-        place = await self._destination.producer.append_batch(*self._pair, [(None, None, 0)])
+        place = await self._destination.producer.append_batch(
+            *self._checkpoint_partition, [(None, None, 0)]
+        )
         self._end = place.offset + 1
 
     async def check_fence(self) -> None:
         """Raise CommandFailed if another importer has started since this one."""
         start = max(self._end, self._fence_checked_offset)
-        end = await self._destination.offset(self._pair, "latest")
-        async with aclosing(self._destination.read(self._pair, start, end)) as records:
+        end = await self._destination.offset(self._checkpoint_partition, "latest")
+        async with aclosing(
+            self._destination.read(self._checkpoint_partition, start, end)
+        ) as records:
             if start < end and await anext(records, None) is not None:
                 raise self._fenced_error()
         self._fence_checked_offset = end
@@ -207,7 +215,7 @@ class CheckpointLog:
         record = (None, checkpoint.to_json(), checkpoint.position + 1)
         try:
             place = await self._destination.producer.append_batch(
-                *self._pair, [record], expected_end_offset=self._end
+                *self._checkpoint_partition, [record], expected_end_offset=self._end
             )
         except ConditionFailed:
             raise self._fenced_error() from None

@@ -39,7 +39,7 @@ _STATE_BY_ERROR_REASON: Final = {
 }
 
 
-def _commit_metadata(offset: int, source_offset: int | str = "") -> str:
+def _import_marker_metadata(offset: int, source_offset: int | str = "") -> str:
     """Return the metadata string that marks a committed offset as written by the import.
 
     Besides the Kafka offset, it names the destination offset. Some consumers copy the metadata that
@@ -70,7 +70,9 @@ async def import_group_offsets(
             for pair, start in (await destination.admin.list_offsets(pairs, "earliest")).items():
                 # Below the start, a consumer's reset policy might take it to the end.
                 offset = max(start.offset, await copies[pair].map_offset(wanted[pair]))
-                commits[pair] = OffsetAndMetadata(offset, _commit_metadata(offset, wanted[pair]))
+                commits[pair] = OffsetAndMetadata(
+                    offset, _import_marker_metadata(offset, wanted[pair])
+                )
             async with destination.client.consumer(group=group, auto_commit_ms=None) as consumer:
                 if (
                     await _imported_offsets(destination, group, copies) is None
@@ -96,7 +98,7 @@ async def _imported_offsets(
     except GroupUnknown:
         return {}
     ours = (
-        at.metadata.startswith(_commit_metadata(at.offset))
+        at.metadata.startswith(_import_marker_metadata(at.offset))
         for pair, at in known.items()
         if pair in pairs
     )
@@ -106,6 +108,6 @@ async def _imported_offsets(
 def _is_commit_current(at: CommittedOffset | None, source_offset: int) -> bool:
     return (
         at is not None
-        and at.metadata == _commit_metadata(at.offset, source_offset)
+        and at.metadata == _import_marker_metadata(at.offset, source_offset)
         and time.time() * 1_000 - at.committed_at_ms < RECOMMIT_AFTER_MS
     )

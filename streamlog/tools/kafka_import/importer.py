@@ -15,7 +15,7 @@ from streamlog.model.text import join_first_few
 from streamlog.tools.concurrency import map_concurrently
 from streamlog.tools.kafka_import.checkpoints import ImportCheckpoint, ImportDestination
 from streamlog.tools.kafka_import.groups import GroupImportState, import_group_offsets
-from streamlog.tools.kafka_import.partition_copy import ImportTolerance, PartitionImport
+from streamlog.tools.kafka_import.partition_copy import PartitionImport, ToleratedImportProblems
 from streamlog.tools.kafka_import.source import FetchedPartition, KafkaSource, Offsets
 from streamlog.tools.kafka_import.topics import (
     TopicImportPlan,
@@ -37,15 +37,15 @@ class KafkaImporter:
         destination: ImportDestination,
         plans: Sequence[TopicImportPlan],
         groups: Collection[str],
-        tolerance: ImportTolerance,
+        tolerance: ToleratedImportProblems,
     ) -> None:
         """Prepare the import. `groups` names the consumer groups to import, or is empty for all."""
         self._source = source
         self._destination = destination
         self._chosen_groups = groups
         self._plans = {plan.name: plan for plan in plans}
-        self._tolerance = tolerance
-        self._note = tolerance.note
+        self._tolerated_problems = tolerance
+        self._notify_user = tolerance.note
         self._source_end_offsets: Offsets = {}
         self._refreshed_at_s = time.monotonic()
         self.copies: dict[TopicPartition, PartitionImport] = {}
@@ -71,13 +71,13 @@ class KafkaImporter:
 
     async def catch_up(self) -> None:
         """Copy the records that Kafka has now, and import the consumer groups' offsets."""
-        await self._refresh()
+        await self._refresh_and_checkpoint()
         # A consumer group that switches over too early then finds offsets, and skips nothing.
         await self._import_group_offsets()
         ends = self._source_end_offsets
         while any(self.copies[pair].position < end for pair, end in ends.items()):
             await self._poll_and_copy()
-        await self._refresh()
+        await self._refresh_and_checkpoint()
         await self._import_group_offsets()
 
     async def follow(self) -> None:
@@ -94,7 +94,7 @@ class KafkaImporter:
                 await self._import_group_offsets()
                 for name, state in self.groups.items():
                     if state not in (before.get(name), GroupImportState.AHEAD):
-                        self._note(f"group {name!r} is {state}")
+                        self._notify_user(f"group {name!r} is {state}")
 
         await map_concurrently([records, groups], lambda loop: loop())
 
@@ -103,7 +103,7 @@ class KafkaImporter:
 
         Raises CommandFailed if producers, transactions or consumers are still active in Kafka's topics.
         """
-        await self._refresh()
+        await self._refresh_and_checkpoint()
         ends = await self._source.end_offsets(self.copies, stable=False)
         await self.catch_up()
         await asyncio.sleep(REFRESH_INTERVAL_S)
@@ -112,11 +112,11 @@ class KafkaImporter:
             committed, lambda group: self._source.reads(group, self._plans)
         )
         await self._import_group_offsets()
-        await self._refresh()
+        await self._refresh_and_checkpoint()
         now = await self._source.end_offsets(self.copies, stable=False)
         for pair, end in now.items():
             if end < self.copies[pair].position:
-                raise self._truncated_error(pair)
+                raise self._source_truncated_error(pair)
         obstacles = {
             "producers still write to {}; stop them": [
                 pair.topic for pair in now if now[pair] != ends.get(pair)
@@ -148,7 +148,7 @@ class KafkaImporter:
 
     async def _import_group_offsets(self) -> None:
         groups = await self.source_group_offsets()
-        await map_concurrently(self._plans, self._partition_count)
+        await map_concurrently(self._plans, self._check_source_partition_count)
 
         async def one(group: str) -> GroupImportState:
             committed = {pair: at for pair, at in groups[group].items() if pair in self.copies}
@@ -158,12 +158,14 @@ class KafkaImporter:
 
     async def _poll_and_copy(self) -> None:
         polled = await self._source.poll()
-        counts = await map_concurrently({pair.topic for pair in polled}, self._partition_count)
+        counts = await map_concurrently(
+            {pair.topic for pair in polled}, self._check_source_partition_count
+        )
         await map_concurrently(
             polled, lambda pair: self._copy_fetched(pair, polled[pair], counts[pair.topic])
         )
         if time.monotonic() - self._refreshed_at_s > REFRESH_INTERVAL_S:
-            await self._refresh()
+            await self._refresh_and_checkpoint()
 
     async def _copy_fetched(
         self, pair: TopicPartition, fetched: FetchedPartition, partitions: int
@@ -171,27 +173,27 @@ class KafkaImporter:
         copy = self.copies[pair]
         key = fetched.messages[-1].key() if fetched.messages else None
         if key and default_partitioner(key) % partitions != pair.partition:
-            self._note(
+            self._notify_user(
                 f"{pair.topic}: keys are not placed by CRC-32. Kafka's producers work as before;"
                 " native producers need the same partitioner, which in Java is murmur2"
             )
         await copy.copy_messages(fetched.messages)
-        copy.advance(fetched.end)
+        copy.advance_position(fetched.end)
         if fetched.out_of_range:
             start = (await self._source.start_offsets([pair]))[pair]
             if start <= copy.position:
-                raise self._truncated_error(pair)
+                raise self._source_truncated_error(pair)
             copy.skip_deleted(start)
             self._source.assign({pair: start}, again=True)
 
-    def _truncated_error(self, pair: TopicPartition) -> CommandFailed:
+    def _source_truncated_error(self, pair: TopicPartition) -> CommandFailed:
         return start_over_error(
             pair.topic,
             f"the source's {pair.topic}/{pair.partition} lost records before offset"
             f" {self.copies[pair].position} that are copied already",
         )
 
-    async def _partition_count(self, topic: str) -> int:
+    async def _check_source_partition_count(self, topic: str) -> int:
         """Return a Kafka topic's partition count. Raises CommandFailed if the topic was recreated.
 
         This runs between reading records and writing them, because librdkafka keeps reading from a new
@@ -202,7 +204,7 @@ class KafkaImporter:
             raise start_over_error(topic, f"{topic} was recreated at the source")
         return now.partitions
 
-    async def _refresh(self) -> None:
+    async def _refresh_and_checkpoint(self) -> None:
         await map_concurrently(self._plans, self._refresh_topic)
         await map_concurrently(self.copies.values(), PartitionImport.save_checkpoint)
         self._source_end_offsets = await self._source.end_offsets(self.copies)
@@ -211,7 +213,7 @@ class KafkaImporter:
     async def _refresh_topic(self, topic: str) -> None:
         """Check that no other importer has taken over the topic, and start copying new partitions."""
         plan = self._plans[topic]
-        pairs = partitions_of(topic, await self._partition_count(topic))
+        pairs = partitions_of(topic, await self._check_source_partition_count(topic))
         if pairs[0] in self.copies:
             await self.copies[pairs[0]].checkpoint_log.check_fence()
         if new := [pair for pair in pairs if pair not in self.copies]:
@@ -220,7 +222,7 @@ class KafkaImporter:
 
             async def take_over(pair: TopicPartition) -> PartitionImport:
                 first = ImportCheckpoint(plan.source_topic.identity, topic_id, starts[pair])
-                copy = PartitionImport(self._destination, pair, first, self._tolerance)
+                copy = PartitionImport(self._destination, pair, first, self._tolerated_problems)
                 await copy.take_over()
                 return copy
 
@@ -247,7 +249,7 @@ class KafkaImporter:
                 if at.topic == topic and UNLIMITED < retention_ms < (at.lag_seconds or 0) * 1_000
             }
             if late and settings["retention.ms"] != plan.settings.during_copy["retention.ms"]:
-                self._note(
+                self._notify_user(
                     f"{topic}: retention.ms stays off, as it would delete what group"
                     f" {join_first_few(sorted(late))} has not read. Later: streamlog topic alter {topic}"
                     f" --set retention.ms={settings.pop('retention.ms')}"

@@ -27,8 +27,8 @@ from streamlog.tools.kafka_import.checkpoints import (
     CheckpointLog,
     ImportCheckpoint,
     ImportDestination,
+    consecutive_offset_ranges,
     count_offsets_from,
-    runs_of,
 )
 
 BATCH_BYTES: Final = 512 * 1024
@@ -39,7 +39,7 @@ INTENTS_MAX: Final = 8
 
 
 @dataclass(frozen=True, slots=True)
-class ImportTolerance:
+class ToleratedImportProblems:
     """Which problems an import may skip over, such as invalid records, instead of failing.
 
     Each skipped problem is reported to the user through the callback `note`.
@@ -51,7 +51,7 @@ class ImportTolerance:
     allow_mixed: bool = False
 
 
-class _Record(NamedTuple):
+class _FetchedRecord(NamedTuple):
     offset: int
     parts: tuple[Any, ...]
     encoded: bytes
@@ -76,12 +76,12 @@ class PartitionImport:
         destination: ImportDestination,
         pair: TopicPartition,
         first: ImportCheckpoint,
-        tolerance: ImportTolerance,
+        tolerance: ToleratedImportProblems,
     ) -> None:
         self._destination = destination
-        self._pair = pair
-        self._tolerance = tolerance
-        self._name = f"{pair.topic}/{pair.partition}"
+        self._topic_partition = pair
+        self._tolerated_problems = tolerance
+        self._partition_label = f"{pair.topic}/{pair.partition}"
         self.checkpoint_log = CheckpointLog(destination, pair)
         self._state = first
         self._saved_checkpoint: ImportCheckpoint | None = None
@@ -101,9 +101,11 @@ class PartitionImport:
             self._saved_checkpoint
             and self._saved_checkpoint.source_identity != self._state.source_identity
         ):
-            raise CommandFailed(f"an import of {self._name} from another source has just begun")
+            raise CommandFailed(
+                f"an import of {self._partition_label} from another source has just begun"
+            )
         self._state = self._saved_checkpoint or self._state
-        await self._recover_intent()
+        await self._recover_uncertain_append()
         await self.save_checkpoint()
 
     async def save_checkpoint(self) -> None:
@@ -114,7 +116,7 @@ class PartitionImport:
 
     async def copy_messages(self, messages: Sequence[Any]) -> None:
         """Append messages that librdkafka has fetched to the destination partition."""
-        batch: list[_Record] = []
+        batch: list[_FetchedRecord] = []
         size_bytes = 0
         now_ms = int(time.time() * 1_000)
         for message in messages:
@@ -127,17 +129,17 @@ class PartitionImport:
                 await self._append(batch)
                 batch = []
                 size_bytes = 0
-                self._skip_invalid(message.offset(), error.__cause__ or error)
+                self._skip_invalid_record(message.offset(), error.__cause__ or error)
                 continue
             if size_bytes + len(encoded) > BATCH_BYTES or len(batch) == BATCH_RECORDS:
                 await self._append(batch)
                 batch = []
                 size_bytes = 0
-            batch.append(_Record(message.offset(), parts, encoded))
+            batch.append(_FetchedRecord(message.offset(), parts, encoded))
             size_bytes += len(encoded)
         await self._append(batch)
 
-    def advance(self, position: int) -> None:
+    def advance_position(self, position: int) -> None:
         """Record that nothing is left to copy before this source offset."""
         self._state = replace(self._state, position=max(self.position, position))
 
@@ -146,14 +148,14 @@ class PartitionImport:
 
         Raises CommandFailed unless the user gave `--skip-deleted`.
         """
-        gone = f"offsets {self.position} to {start - 1} of {self._name}"
-        if not self._tolerance.skip_deleted:
+        gone = f"offsets {self.position} to {start - 1} of {self._partition_label}"
+        if not self._tolerated_problems.skip_deleted:
             raise CommandFailed(
                 f"the source deleted {gone} before they were copied; raise its retention, and continue"
                 " without them with --skip-deleted"
             )
-        self._tolerance.note(f"skipped {gone}: the source deleted them")
-        self.advance(start)
+        self._tolerated_problems.note(f"skipped {gone}: the source deleted them")
+        self.advance_position(start)
 
     async def map_offset(self, offset: int) -> int:
         """Return the destination offset for a consumer group that is at this source offset.
@@ -165,18 +167,18 @@ class PartitionImport:
         found = (
             state
             if offset >= state.maps_from
-            else await self.checkpoint_log.find_first_reaching(offset)
+            else await self.checkpoint_log.find_at_source_offset(offset)
         )
         if found is None or offset < found.maps_from:
-            self._tolerance.note(
-                f"the oldest checkpoints of {self._name} are gone: a consumer group that is this far behind"
+            self._tolerated_problems.note(
+                f"the oldest checkpoints of {self._partition_label} are gone: a consumer group that is this far behind"
                 " reads it from its start"
             )
             return 0
         exact = found.last_end - count_offsets_from(found.last_runs, offset)
         return exact if state.foreign_from is None else min(exact, state.foreign_from)
 
-    async def _append(self, batch: list[_Record]) -> None:
+    async def _append(self, batch: list[_FetchedRecord]) -> None:
         while True:
             position = self.position
             batch = [each for each in batch if each.offset >= position]
@@ -184,18 +186,21 @@ class PartitionImport:
                 return
             content = b"".join(each.encoded for each in batch)
             intent = AppendIntent(
-                runs_of(each.offset for each in batch), sha256(content).hexdigest()
+                consecutive_offset_ranges(each.offset for each in batch),
+                sha256(content).hexdigest(),
             )
             others = tuple(each for each in self._state.intents if each != intent)
             self._state = replace(self._state, intents=(*others, intent)[-INTENTS_MAX:])
             await self.save_checkpoint()
             try:
                 place = await self._destination.producer.append_batch(
-                    *self._pair, [each.parts for each in batch], expected_end_offset=self._state.end
+                    *self._topic_partition,
+                    [each.parts for each in batch],
+                    expected_end_offset=self._state.end,
                 )
             except ConditionFailed as error:
                 await self.checkpoint_log.check_fence()
-                if not await self._recover_intent():
+                if not await self._recover_uncertain_append():
                     self._skip_foreign_records(int(error.metadata["end_offset"]))
             except RecordRejected as error:
                 index = error.metadata.get("record_index")
@@ -205,13 +210,13 @@ class PartitionImport:
                 if valid := batch[: int(index or 0)]:
                     await self._append(valid)
                 else:
-                    self._skip_invalid(batch[0].offset, error)
+                    self._skip_invalid_record(batch[0].offset, error)
             else:
                 self._mark_copied(intent, place.offset + len(batch))
                 self.records += len(batch)
                 self.size_bytes += len(content)
 
-    async def _recover_intent(self) -> bool:
+    async def _recover_uncertain_append(self) -> bool:
         """Check whether an append with an unknown outcome was stored, and if so mark it as copied.
 
         The checkpoint has the SHA-256 of each such batch. Return whether one of them is in the log.
@@ -222,8 +227,10 @@ class PartitionImport:
         left = max(count_offsets_from(each.runs, 0) for each in intents.values())
         digest = sha256()
         found = None
-        end = await self._destination.offset(self._pair, "latest")
-        async with aclosing(self._destination.read(self._pair, self._state.end, end)) as records:
+        end = await self._destination.offset(self._topic_partition, "latest")
+        async with aclosing(
+            self._destination.read(self._topic_partition, self._state.end, end)
+        ) as records:
             while left and (record := await anext(records, None)):
                 left -= 1
                 digest.update(
@@ -246,7 +253,7 @@ class PartitionImport:
             last_end=end,
             maps_from=before[-1][1] if before else 0,
         )
-        self.advance(intent.runs[-1][1])
+        self.advance_position(intent.runs[-1][1])
 
     def _skip_foreign_records(self, end: int) -> None:
         """Continue the import after records that another producer wrote to the destination partition.
@@ -256,27 +263,27 @@ class PartitionImport:
         state = self._state
         if end < state.end:
             raise CommandFailed(
-                f"{self._name} ends at {end} here, but was copied up to {state.end}: it lost records,"
+                f"{self._partition_label} ends at {end} here, but was copied up to {state.end}: it lost records,"
                 " as by a forced recovery. Delete the topic here, and import it again"
             )
-        if not self._tolerance.allow_mixed:
+        if not self._tolerated_problems.allow_mixed:
             raise CommandFailed(
-                f"somebody else wrote to {self._name} here, from offset {state.end} on, and the"
+                f"somebody else wrote to {self._partition_label} here, from offset {state.end} on, and the"
                 " source has more. --allow-mixed appends it after those records, out of order"
             )
         first = state.end if state.foreign_from is None else state.foreign_from
-        self._tolerance.note(
-            f"{self._name} is mixed with others' records from offset {first} on; no group is moved"
+        self._tolerated_problems.note(
+            f"{self._partition_label} is mixed with others' records from offset {first} on; no group is moved"
             " beyond that"
         )
         self._state = replace(state, end=end, intents=(), foreign_from=first)
 
-    def _skip_invalid(self, offset: int, error: BaseException) -> None:
-        which = f"offset {offset} of {self._name}"
-        if not self._tolerance.skip_invalid:
+    def _skip_invalid_record(self, offset: int, error: BaseException) -> None:
+        which = f"offset {offset} of {self._partition_label}"
+        if not self._tolerated_problems.skip_invalid:
             raise CommandFailed(
                 f"the record at {which} cannot be stored here ({error}); --skip-invalid leaves"
                 " out such records, and names each"
             )
-        self._tolerance.note(f"skipped {which}: {error}")
-        self.advance(offset + 1)
+        self._tolerated_problems.note(f"skipped {which}: {error}")
+        self.advance_position(offset + 1)

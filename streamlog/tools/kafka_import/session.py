@@ -14,7 +14,7 @@ from streamlog.model.settings.topic import DAY_MS
 from streamlog.tools.concurrency import map_concurrently
 from streamlog.tools.kafka_import.checkpoints import ImportDestination
 from streamlog.tools.kafka_import.importer import KafkaImporter
-from streamlog.tools.kafka_import.partition_copy import ImportTolerance
+from streamlog.tools.kafka_import.partition_copy import ToleratedImportProblems
 from streamlog.tools.kafka_import.source import KafkaSource
 from streamlog.tools.kafka_import.topics import TopicImportPlan, plan_topic
 
@@ -35,7 +35,7 @@ class ImportRequest:
     """The consumer groups to copy. If it is empty, all are copied."""
     settings: Mapping[str, str]
     replication_factor: int
-    tolerance: ImportTolerance
+    tolerance: ToleratedImportProblems
 
 
 @dataclass(frozen=True, slots=True)

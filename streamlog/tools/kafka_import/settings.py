@@ -11,10 +11,10 @@ from streamlog.model.settings.kafka_topic import (
     CLEANER_SETTINGS,
     NATIVE_KEY_BY_KAFKA_NAME,
     TIER_SETTINGS,
-    declaration_overrides,
-    derived_overrides,
-    from_kafka,
-    is_ignored,
+    is_kafka_setting_ignored,
+    kafka_prefixed_overrides,
+    overrides_from_kafka_prefixed,
+    overrides_from_kafka_settings,
 )
 from streamlog.model.settings.topic import BATCH_BYTES_MAX, CLEANUP_POLICY, YEAR_MS, TopicConfig
 
@@ -71,13 +71,17 @@ def translate_settings(
         can_compact and "compact" in policy and "compact" in overrides.get(CLEANUP_POLICY, policy)
     )
     # The source's policy waits for the end, because a resumed copy compares the records it stored.
-    compaction = from_kafka({CLEANUP_POLICY: policy}, replication_factor) if compacts else {}
+    compaction = (
+        overrides_from_kafka_settings({CLEANUP_POLICY: policy}, replication_factor)
+        if compacts
+        else {}
+    )
     refused = []
     for name, text in sorted(values.items()):
         if name == CLEANUP_POLICY or name in CLEANER_SETTINGS:
             if name in changed and compacts:
-                compaction |= derived_overrides(
-                    declaration_overrides({name: text}), CLEANER_SETTINGS
+                compaction |= overrides_from_kafka_prefixed(
+                    kafka_prefixed_overrides({name: text}), CLEANER_SETTINGS
                 )
             elif name in changed and text != "delete":
                 refused.append(f"{name}={text}")
@@ -90,11 +94,11 @@ def translate_settings(
             name in NATIVE_KEY_BY_KAFKA_NAME and not name.startswith(_TUNING_PREFIXES)
         ):
             try:
-                final |= from_kafka({name: text}, replication_factor)
+                final |= overrides_from_kafka_settings({name: text}, replication_factor)
             except StreamlogError:
                 refused.append(f"{name}={text}")
             else:
-                refused += [f"{name}={text}"] if is_ignored(name, text) else []
+                refused += [f"{name}={text}"] if is_kafka_setting_ignored(name, text) else []
     notes = [f"settings not copied: {' '.join(refused)}"] if refused else []
     endless = []
     if compacts:

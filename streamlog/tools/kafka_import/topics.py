@@ -82,7 +82,7 @@ async def plan_topic(
             validate_only=True,
         )
     elif not last:
-        await _check_unused(destination, copy, origin)
+        await _check_destination_unused(destination, copy, origin)
     replication_factor = len(copy.partitions[0].replica_node_ids)
     own = {each.key: each.value for each in copy.config if each.overridden}
     can_compact = (
@@ -136,7 +136,7 @@ async def _describe_if_exists(destination: ImportDestination, name: str) -> Topi
         return None
 
 
-async def _check_unused(
+async def _check_destination_unused(
     destination: ImportDestination, copy: TopicDescription, origin: SourceTopic
 ) -> None:
     """Raise CommandFailed if the destination topic has records, or more partitions than the source."""

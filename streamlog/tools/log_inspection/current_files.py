@@ -28,7 +28,7 @@ from streamlog.tools.log_inspection.data_directory import expected_history, reco
 from streamlog.tools.log_inspection.finding import FileFindings, file_error_text
 from streamlog.tools.log_inspection.history_files import (
     ExpectedHistory,
-    listed_path,
+    cleaned_segment_path,
     read_manifest,
 )
 from streamlog.tools.log_inspection.node_files import check_node_identity
@@ -53,7 +53,7 @@ def files_to_dump(paths: Sequence[Path], *, everything: bool) -> Iterator[FileTo
     missing, a directory has no segments, or the manifest of a log's cleaned records is unusable.
     """
     found = [(path, _segment_files(path)) for path in paths]
-    logs = _LogLookup()
+    logs = _CurrentFileFinder()
     for path, files in found:
         if everything or not path.is_dir():
             yield from map(FileToDump, files)
@@ -85,14 +85,14 @@ def _segment_files(path: Path) -> list[Path]:
     )
 
 
-class _LogLookup:
+class _CurrentFileFinder:
     """Finds which segment files of a log are current, by simulating the recovery of the log's node.
 
     The result of the recovery is cached for each data directory.
     """
 
     def __init__(self) -> None:
-        self._recovered: dict[Path, dict[int, RecoveredGroup]] = {}
+        self._groups_by_data_directory: dict[Path, dict[int, RecoveredGroup]] = {}
 
     def current_files(self, directory: Path, segments: Sequence[Path]) -> list[FileToDump]:
         """Return the files that hold a log's readable records: the cleaned ones, and then `segments`.
@@ -103,7 +103,7 @@ class _LogLookup:
         group = self._recovered_group_of(directory)
         known = expected_history(group) if group else None
         history = directory.parent / f"{directory.name}{HISTORY_SUFFIX}"
-        if not history.is_dir() and not (known and known.order.defines_start):
+        if not history.is_dir() and not (known and known.order.defines_partition_start):
             return list(map(FileToDump, segments))
         if group and directory != root / log_directory(
             group.replay.group_id, group.replay.generation
@@ -112,7 +112,9 @@ class _LogLookup:
         manifest = _load_manifest(history, known)
         start = max(manifest.start, known.order.start if known else 0)
         position = max(manifest.end, known.log_start if known else 0)
-        cleaned = (history / listed_path(info) for info in manifest.files if info.end > start)
+        cleaned = (
+            history / cleaned_segment_path(info) for info in manifest.files if info.end > start
+        )
         return [
             *(FileToDump(path, start) for path in cleaned),
             *(FileToDump(path, start, position) for path in segments),
@@ -123,9 +125,9 @@ class _LogLookup:
         group_id = parse_group_directory(directory.parent.name)
         if groups.name != GROUPS_DIRECTORY or group_id is None:
             return None
-        if (root := groups.parent) not in self._recovered:
-            self._recovered[root] = asyncio.run(_recover_groups(root))
-        return self._recovered[root].get(group_id)
+        if (root := groups.parent) not in self._groups_by_data_directory:
+            self._groups_by_data_directory[root] = asyncio.run(_recover_groups(root))
+        return self._groups_by_data_directory[root].get(group_id)
 
 
 async def _recover_groups(root: Path) -> dict[int, RecoveredGroup]:

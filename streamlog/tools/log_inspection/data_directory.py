@@ -22,7 +22,7 @@ from streamlog.cluster import local_state
 from streamlog.cluster.local_state import LocalState
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.storage import checkpoint, disk_space, identity, snapshot_file
-from streamlog.storage.entry_codec import BatchEntryCodec, topic_identity
+from streamlog.storage.entry_codec import BatchEntryCodec, topic_id_for_frames
 from streamlog.storage.identity import DataDirectoryIdentity
 from streamlog.storage.journal import journal_file
 from streamlog.storage.recovery.recovery import RecoveredGroup, RecoveryResult, StoreRecovery
@@ -36,7 +36,7 @@ from streamlog.storage.segments.segment_logs import (
     group_directory,
     history_directory,
     log_directory,
-    names_of_other_copies,
+    names_of_other_generations,
     parse_group_directory,
     snapshot_path,
 )
@@ -48,8 +48,8 @@ from streamlog.tools.log_inspection.finding import (
     ONLY_COPY_ADVICE,
     ONLY_HISTORY_ADVICE,
     REPLACE_NODE_ADVICE,
+    FileCheckStatus,
     FileFindings,
-    FileVerdict,
     file_error_text,
 )
 from streamlog.tools.log_inspection.history_files import ExpectedHistory, HistoryCheck
@@ -106,7 +106,7 @@ class DataDirectoryCheck:
         step.
         """
         self._root = root
-        self._on_read = on_read
+        self._on_bytes_read = on_read
         self._on_progress = on_progress
         self._disk = OverlayDisk(root, on_read)
         self._findings = FileFindings()
@@ -117,11 +117,11 @@ class DataDirectoryCheck:
         self._on_progress("the node's files")
         node = await check_node_identity(self._disk, findings)
         state = await check_local_state(self._disk, node, findings)
-        checkpoints = await check_checkpoints(self._root, self._on_read, node, findings)
-        running = await self._check_root()
+        checkpoints = await check_checkpoints(self._root, self._on_bytes_read, node, findings)
+        running = await self._check_top_level_files()
         self._on_progress("the journal")
         recovered, refusal = (
-            await recover_in_memory(self._root, node, self._on_read) if node else (None, "")
+            await recover_in_memory(self._root, node, self._on_bytes_read) if node else (None, "")
         )
         journal_id = node.directory_id if node is not None else None
         journal = JournalCheck(self._disk, journal_id, checkpoints, recovered, findings)
@@ -129,22 +129,22 @@ class DataDirectoryCheck:
         if node is not None and recovered is not None:
             await self._check_logs(node, recovered, state)
         else:
-            await self._check_unknown_logs()
+            await self._check_logs_without_recovery()
         if refusal and not findings.has_damage():
-            findings.add_node_damage(".", f"the node would not start: {refusal}")
+            findings.add_node_file_damage(".", f"the node would not start: {refusal}")
         return findings
 
-    async def _check_root(self) -> bool:
+    async def _check_top_level_files(self) -> bool:
         """Report unexpected top-level files, and return whether the node had crashed."""
         names = await self._disk.list_directory("")
         for name in names:
             if name == identity.RUNNING_PATH:
                 what = "the node did not stop in an orderly way"
-                self._findings.note(name, what, FileVerdict.NORMAL)
+                self._findings.note(name, what, FileCheckStatus.NORMAL)
             elif name.endswith(".tmp"):
-                self._findings.note(name, "was being written", FileVerdict.NORMAL)
+                self._findings.note(name, "was being written", FileCheckStatus.NORMAL)
             elif name not in _KNOWN_NAMES:
-                self._findings.note(name, "no file of a node", FileVerdict.FOREIGN)
+                self._findings.note(name, "no file of a node", FileCheckStatus.FOREIGN)
         return identity.RUNNING_PATH in names
 
     # Logs, as recovery finds them.
@@ -156,11 +156,11 @@ class DataDirectoryCheck:
             self._check_metadata_replica(recovered, state)
         for path in recovered.unknown_directories:
             what = "neither the checkpoint nor the journal names it"
-            self._findings.note(path, what, FileVerdict.FOREIGN)
+            self._findings.note(path, what, FileCheckStatus.FOREIGN)
         for group_id in recovered.deleted_groups:
             if (self._root / group_directory(group_id)).exists():
                 self._findings.note(
-                    group_directory(group_id), "was being deleted", FileVerdict.NORMAL
+                    group_directory(group_id), "was being deleted", FileCheckStatus.NORMAL
                 )
         for number, group in enumerate(recovered.groups, 1):
             self._on_progress(f"log {number} of {len(recovered.groups)}")
@@ -184,24 +184,24 @@ class DataDirectoryCheck:
         findings = FileFindings()
         directory = group_directory(replay.group_id)
         names = await self._disk.list_directory(directory)
-        for name in names_of_other_copies(names, replay.generation):
+        for name in names_of_other_generations(names, replay.generation):
             what = "another copy of the log, not whole or replaced"
-            findings.note(f"{directory}/{name}", what, FileVerdict.NORMAL)
+            findings.note(f"{directory}/{name}", what, FileCheckStatus.NORMAL)
         advice = _log_damage_advice(replay)
         if replay.damage is None:
             known = expected_log(replay, node.cluster_id, advice)
             await self._check_snapshot(replay, known, findings)
             files = log_directory(replay.group_id, replay.generation)
-            findings += await LogCheck(self._root, files, known, self._on_read).check()
+            findings += await LogCheck(self._root, files, known, self._on_bytes_read).check()
             findings += await HistoryCheck(
                 self._root,
                 history_directory(replay.group_id, replay.generation),
-                self._on_read,
+                self._on_bytes_read,
                 identity=known.identity,
                 known=expected_history(group),
                 advice=ONLY_HISTORY_ADVICE if advice == ONLY_COPY_ADVICE else advice,
             ).check()
-        what = f"group {replay.group_id} (topic {topic_identity(replay.creation)}, partition "
+        what = f"group {replay.group_id} (topic {topic_id_for_frames(replay.creation)}, partition "
         what += f"{replay.creation.partition})"
         if replay.lost_reason is not None:
             findings.add_damage(
@@ -228,7 +228,7 @@ class DataDirectoryCheck:
             if start > 0:
                 findings.add_damage(path, error.detail, known.advice)
             else:  # The log is complete, so the state machine can be rebuilt from it.
-                findings.note(path, error.detail, FileVerdict.REBUILT)
+                findings.note(path, error.detail, FileCheckStatus.REBUILT)
         except OSError as error:
             findings.add_damage(path, file_error_text(error), known.advice)
         except StorageFailed as error:
@@ -239,11 +239,11 @@ class DataDirectoryCheck:
 
     # Logs of which nothing is known.
 
-    async def _check_unknown_logs(self) -> None:
+    async def _check_logs_without_recovery(self) -> None:
         for name in await self._disk.list_directory(GROUPS_DIRECTORY):
             group_id = parse_group_directory(name)
             if group_id is None or not (self._root / GROUPS_DIRECTORY / name).is_dir():
-                self._findings.note(f"{GROUPS_DIRECTORY}/{name}", "no log", FileVerdict.FOREIGN)
+                self._findings.note(f"{GROUPS_DIRECTORY}/{name}", "no log", FileCheckStatus.FOREIGN)
                 continue
             self._on_progress(f"group {group_id}")
             for below in await self._disk.list_directory(group_directory(group_id)):
@@ -251,10 +251,10 @@ class DataDirectoryCheck:
                 if not (self._root / directory).is_dir():
                     continue
                 if below.endswith(HISTORY_SUFFIX):
-                    history = HistoryCheck(self._root, directory, self._on_read)
+                    history = HistoryCheck(self._root, directory, self._on_bytes_read)
                     self._findings += await history.check()
                 else:
-                    log = LogCheck(self._root, directory, None, self._on_read)
+                    log = LogCheck(self._root, directory, None, self._on_bytes_read)
                     self._findings += await log.check()
 
 
@@ -304,7 +304,7 @@ def expected_log(replay: GroupReplay, cluster_id: int, advice: str) -> ExpectedL
     """Return the identity and the range that a log's segment files must have, given its recovery."""
     creation = replay.creation
     durable = replay.durable_end
-    end = replay.trusted_end
+    end = replay.valid_file_end
     active: int | None = None
     required = False
     if any(end == start.end for start in replay.starts):
@@ -314,7 +314,7 @@ def expected_log(replay: GroupReplay, cluster_id: int, advice: str) -> ExpectedL
         required = durable.position > 0
     return ExpectedLog(
         SegmentIdentity(
-            cluster_id, topic_identity(creation), creation.partition, creation.group_id
+            cluster_id, topic_id_for_frames(creation), creation.partition, creation.group_id
         ),
         min(replay.start.end, end),
         end,

@@ -14,7 +14,7 @@ from streamlog.model.command_failure import CommandFailed
 from streamlog.model.kafka_records import records_of
 from streamlog.model.record_set import MalformedPayload
 from streamlog.model.text import bytes_as_json_field
-from streamlog.storage.segments.orders import CleaningOrder, order_in_frame
+from streamlog.storage.segments.orders import CleaningOrder, cleaning_order_in_frame
 from streamlog.tools.log_inspection.current_files import FileToDump
 from streamlog.tools.log_inspection.segment_batches import (
     DamagedSegment,
@@ -68,7 +68,7 @@ def dump_file(file: FileToDump, *, records: bool) -> Iterator[str | dict[str, An
                 line["transactional"] = True
             if header.control and (event := _transaction_event(batch.payload)) is not None:
                 line["transaction"] = event
-            if (order := order_in_frame(header, batch.frame, 0)) is not None:
+            if (order := cleaning_order_in_frame(header, batch.frame, 0)) is not None:
                 line["order"] = _cleaning_order_json(order, header.slot_bits)
             if records and not header.control:
                 values = _records_json(header, batch.payload, identity.group_id == METADATA_GROUP)

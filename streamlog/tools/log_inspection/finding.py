@@ -35,7 +35,7 @@ VERIFY_NODE_ADVICE: Final = "verify the node's whole data directory: that tells 
 NEWER_VERSION_ADVICE: Final = "use the version of the software that wrote it"
 
 
-class FileVerdict(StrEnum):
+class FileCheckStatus(StrEnum):
     """The status of a checked file, from ok to damaged.
 
     The report sorts its findings in this order, so that the worst are next to its closing summary.
@@ -58,7 +58,7 @@ class FileFinding:
     file: str
     """The path, which is relative to the data directory until the report is assembled."""
     what: str
-    verdict: FileVerdict = FileVerdict.OK
+    verdict: FileCheckStatus = FileCheckStatus.OK
     next_step: str | None = None
     """The advice. Invariant: every finding of damage has one."""
 
@@ -66,7 +66,7 @@ class FileFinding:
 class FileFindings(list[FileFinding]):
     """The findings about a data directory, or about some of its files."""
 
-    def note(self, file: str, what: str, verdict: FileVerdict = FileVerdict.OK) -> None:
+    def note(self, file: str, what: str, verdict: FileCheckStatus = FileCheckStatus.OK) -> None:
         """Add a finding about a file that is intact, or whose problem needs no action by the operator."""
         self.append(FileFinding(file, what, verdict))
 
@@ -75,9 +75,11 @@ class FileFindings(list[FileFinding]):
 
         If `what` begins with the file's path, that prefix is removed.
         """
-        self.append(FileFinding(file, what.removeprefix(f"{file}: "), FileVerdict.DAMAGED, advice))
+        self.append(
+            FileFinding(file, what.removeprefix(f"{file}: "), FileCheckStatus.DAMAGED, advice)
+        )
 
-    def add_node_damage(self, file: str, what: str) -> None:
+    def add_node_file_damage(self, file: str, what: str) -> None:
         """Add a finding of damage to a file that no other node has, such as the identity file."""
         self.add_damage(
             file,
@@ -86,7 +88,7 @@ class FileFindings(list[FileFinding]):
         )
 
     def has_damage(self) -> bool:
-        return any(finding.verdict is FileVerdict.DAMAGED for finding in self)
+        return any(finding.verdict is FileCheckStatus.DAMAGED for finding in self)
 
 
 def file_error_text(error: Exception) -> str:

@@ -18,7 +18,7 @@ from google.protobuf.message import DecodeError
 from replication.types import GroupCreation, Position
 from streamlog.storage.history.history import MANIFEST, MANIFEST_MAGIC, HistoryManifest
 from streamlog.storage.history.history_file import HistoryFileInfo, directory_name
-from streamlog.storage.log_file import read_log_file
+from streamlog.storage.log_file import read_file_with_log_identity
 from streamlog.storage.sealed_file import DamagedFile, UnknownVersion
 from streamlog.storage.segments.orders import CleaningOrder
 from streamlog.storage.segments.segment_file import (
@@ -30,8 +30,8 @@ from streamlog.storage.segments.segment_file import (
 from streamlog.tools.log_inspection.finding import (
     NEWER_VERSION_ADVICE,
     VERIFY_NODE_ADVICE,
+    FileCheckStatus,
     FileFindings,
-    FileVerdict,
     file_error_text,
 )
 from streamlog.tools.log_inspection.log_files import ExpectedLog, LogCheck
@@ -54,17 +54,17 @@ class ExpectedHistory:
     def describe_gap(self, manifest: HistoryManifest | None) -> str:
         """Describe the offsets that are missing between the cleaned files and the Raft log, or return "".
 
-        A node applies the same rule in `StoredRecords.check_no_gap`.
+        A node applies the same rule in `StoredRecords.check_history_reaches_log`.
         """
         offset_at = self.creation.offset_at
         start = max(self.order.needed_on_disk_from, offset_at(manifest.end) if manifest else 0)
         end = offset_at(self.log_start)
-        if self.order.defines_start and start < end:
+        if self.order.defines_partition_start and start < end:
             return f"offsets {start} to {end - 1} are in neither the history nor the log"
         return ""
 
 
-def listed_path(info: HistoryFileInfo) -> str:
+def cleaned_segment_path(info: HistoryFileInfo) -> str:
     """Return the path of a cleaned segment file, relative to the directory of its manifest."""
     return f"{directory_name(info.serial)}/{file_name(info.base, SEGMENT_SUFFIX)}"
 
@@ -80,7 +80,7 @@ async def read_manifest(
     Raises DamagedFile and OSError.
     """
     path = f"{directory}/{MANIFEST}"
-    if (content := await read_log_file(disk, path, MANIFEST_MAGIC, identity)) is None:
+    if (content := await read_file_with_log_identity(disk, path, MANIFEST_MAGIC, identity)) is None:
         return None
     try:
         manifest = HistoryManifest.decode(content)
@@ -110,17 +110,17 @@ class HistoryCheck:
         """Prepare to check `directory`, which is relative to `root`."""
         self._root = root
         self._directory = directory
-        self._on_read = on_read
-        self._identity = identity
-        self._expected = known
-        self._advice = advice
+        self._on_bytes_read = on_read
+        self._segment_identity = identity
+        self._expected_history = known
+        self._damage_advice = advice
         self._disk = OverlayDisk(root, on_read)
         self._findings = FileFindings()
 
     async def check(self) -> FileFindings:
         """Check the manifest and the cleaned files, and return a finding for each, even a missing one."""
         manifest, is_needed = await self._check_manifest()
-        if (known := self._expected) and known.order.tier_end > known.order.start:
+        if (known := self._expected_history) and known.order.tier_end > known.order.start:
             what = (
                 f"offsets {known.order.start} to {known.order.tier_end - 1} are in the object store,"
                 " which was not checked"
@@ -133,15 +133,17 @@ class HistoryCheck:
         for name in await self._disk.list_directory(self._directory):
             path = f"{self._directory}/{name}"
             if name.endswith(f".{TEMPORARY_SUFFIX}"):
-                self._findings.note(path, "was being written", FileVerdict.NORMAL)
+                self._findings.note(path, "was being written", FileCheckStatus.NORMAL)
             elif not (name.isdecimal() and (self._root / path).is_dir()):
                 if name != MANIFEST:
-                    self._findings.note(path, "is no file of a history", FileVerdict.FOREIGN)
+                    self._findings.note(path, "is no file of a history", FileCheckStatus.FOREIGN)
             elif manifest is None and is_needed:
-                self._findings += await LogCheck(self._root, path, None, self._on_read).check()
+                self._findings += await LogCheck(
+                    self._root, path, None, self._on_bytes_read
+                ).check()
             elif int(name) not in serials:
                 what = "is a leftover of the cleaner, which the manifest does not list"
-                self._findings.note(path, what, FileVerdict.NORMAL)
+                self._findings.note(path, what, FileCheckStatus.NORMAL)
         return self._findings
 
     async def _check_manifest(self) -> tuple[HistoryManifest | None, bool]:
@@ -150,12 +152,14 @@ class HistoryCheck:
         The second result says whether the cleaned files may hold records that the Raft log no longer has.
         """
         path = f"{self._directory}/{MANIFEST}"
-        known = self._expected
+        known = self._expected_history
         findings = self._findings
         manifest = None
         problem = ""
         try:
-            manifest = await read_manifest(self._disk, self._directory, self._identity, known)
+            manifest = await read_manifest(
+                self._disk, self._directory, self._segment_identity, known
+            )
         except UnknownVersion as error:
             findings.add_damage(path, error.detail, NEWER_VERSION_ADVICE)
             return None, True
@@ -163,21 +167,21 @@ class HistoryCheck:
             problem = file_error_text(error)
         if gap := known.describe_gap(manifest) if known else "":
             problem = problem or ("ends below the start of the log" if manifest else "is missing")
-            findings.add_damage(path, f"{problem}: {gap}", self._advice)
+            findings.add_damage(path, f"{problem}: {gap}", self._damage_advice)
         elif problem and known:
-            findings.note(path, f"{problem}; the log has all records", FileVerdict.REBUILT)
+            findings.note(path, f"{problem}; the log has all records", FileCheckStatus.REBUILT)
         elif problem:
-            findings.add_damage(path, problem, self._advice)
+            findings.add_damage(path, problem, self._damage_advice)
         elif manifest:
             what = f"files {len(manifest.files)}, compacted below offset {manifest.compacted_below}"
             findings.note(path, what)
         return manifest, bool(gap) or known is None
 
     async def _check_listed_file(self, info: HistoryFileInfo) -> None:
-        path = f"{self._directory}/{listed_path(info)}"
+        path = f"{self._directory}/{cleaned_segment_path(info)}"
         findings = self._findings
-        if self._expected is not None and info.end <= self._expected.order.start:
-            findings.note(path, "holds only deleted records", FileVerdict.NORMAL)
+        if self._expected_history is not None and info.end <= self._expected_history.order.start:
+            findings.note(path, "holds only deleted records", FileCheckStatus.NORMAL)
             return
         extent = f"the file is for the offsets from {info.base} up to {info.end}"
         try:
@@ -185,17 +189,21 @@ class HistoryCheck:
         except OSError as error:
             is_missing = isinstance(error, FileNotFoundError)
             what = "is missing" if is_missing else file_error_text(error)
-            findings.add_damage(path, f"{what}; {extent}", self._advice)
+            findings.add_damage(path, f"{what}; {extent}", self._damage_advice)
             return
-        known = ExpectedLog(self._identity, info.base, info.end, info.end, False, self._advice)
-        found = await LogCheck(self._root, path.rpartition("/")[0], known, self._on_read).check()
+        known = ExpectedLog(
+            self._segment_identity, info.base, info.end, info.end, False, self._damage_advice
+        )
+        found = await LogCheck(
+            self._root, path.rpartition("/")[0], known, self._on_bytes_read
+        ).check()
         for each in found:
             if each.file != path:
                 findings.append(each)
             elif size_bytes != info.size_bytes:
                 what = f"has {size_bytes} bytes, but the manifest says {info.size_bytes}"
-                findings.add_damage(path, f"{what}; {extent}", self._advice)
-            elif each.verdict is FileVerdict.DAMAGED:
-                findings.add_damage(path, f"{each.what}; {extent}", self._advice)
+                findings.add_damage(path, f"{what}; {extent}", self._damage_advice)
+            elif each.verdict is FileCheckStatus.DAMAGED:
+                findings.add_damage(path, f"{each.what}; {extent}", self._damage_advice)
             else:
                 findings.append(each)

@@ -24,8 +24,8 @@ from streamlog.tools.log_inspection.finding import (
     LOST_REPLICA_ADVICE,
     NEWER_VERSION_ADVICE,
     REPLACE_NODE_ADVICE,
+    FileCheckStatus,
     FileFindings,
-    FileVerdict,
     file_error_text,
 )
 from streamlog.tools.log_inspection.overlay_disk import OverlayDisk
@@ -52,9 +52,9 @@ class JournalCheck:
         self._disk = disk
         self._journal_id = journal_id
         self._checkpoints = checkpoints
-        self._recovered = recovered
+        self._recovery_result = recovered
         self._findings = findings
-        self._files = JournalFileReader(disk)
+        self._file_reader = JournalFileReader(disk)
         self._frame_stats: dict[int, tuple[int, int]] = {}
         """The number of frames in each file, and the LSN of its last frame."""
 
@@ -62,12 +62,12 @@ class JournalCheck:
         """Check every journal file, and report missing ones. `running` means the node had crashed."""
         sequences = await journal_file.list_sequences(self._disk)
         for name in await self._disk.list_directory(journal_file.DIRECTORY):
-            if journal_file.sequence_of(name) is None:
+            if journal_file.parse_sequence_number(name) is None:
                 path = f"{journal_file.DIRECTORY}/{name}"
                 if name.endswith(".journal.new"):
-                    self._findings.note(path, "was being made", FileVerdict.NORMAL)
+                    self._findings.note(path, "was being made", FileCheckStatus.NORMAL)
                 else:
-                    self._findings.note(path, "no file of a journal", FileVerdict.FOREIGN)
+                    self._findings.note(path, "no file of a journal", FileCheckStatus.FOREIGN)
         headers = {sequence: await self._read_header(sequence) for sequence in sequences}
         if self._journal_id is None:
             known = [header.journal_id for header in headers.values() if header is not None]
@@ -76,7 +76,9 @@ class JournalCheck:
         first, first_lsn = begins[0] if begins else (1, 1)
         if first not in sequences and (sequences or begins):
             what = "is missing: recovery begins with it"
-            self._findings.add_damage(journal_file.path_of(first), what, REPLACE_NODE_ADVICE)
+            self._findings.add_damage(
+                journal_file.journal_file_path(first), what, REPLACE_NODE_ADVICE
+            )
         begin = first
         begin_lsn = first_lsn
         for older, lsn in begins[1:]:
@@ -84,7 +86,7 @@ class JournalCheck:
                 begin = older
                 begin_lsn = lsn
         needed = [sequence for sequence in sequences if sequence >= begin]
-        scan = JournalScan(self._files, self._journal_id, needed, begin_lsn)
+        scan = JournalScan(self._file_reader, self._journal_id, needed, begin_lsn)
         while (flush := await scan.next_flush()) is not None:
             for frame in flush:
                 frames, _ = self._frame_stats.get(frame.file_sequence, (0, 0))
@@ -92,8 +94,8 @@ class JournalCheck:
         self._report_gaps(scan)
         end_sequence = begin
         end = journal_file.first_frame_offset()
-        if scan.unproven_flushes:
-            last = scan.unproven_flushes[-1]
+        if scan.possibly_unsynced_flushes:
+            last = scan.possibly_unsynced_flushes[-1]
             end_sequence = last.file_sequence
             end = last.position + last.length
         for sequence in sequences:
@@ -106,15 +108,15 @@ class JournalCheck:
 
     async def _read_header(self, sequence: int) -> FileHeader | None:
         try:
-            return decode_file_header(await self._files.first_block(sequence))
+            return decode_file_header(await self._file_reader.first_block(sequence))
         except OSError as error:
-            path = journal_file.path_of(sequence)
+            path = journal_file.journal_file_path(sequence)
             self._findings.add_damage(path, file_error_text(error), REPLACE_NODE_ADVICE)
             return None
 
     def _report_gaps(self, scan: JournalScan) -> None:
         """Report the ranges of journal frames that had been fsynced, but can no longer be read."""
-        recovered = self._recovered
+        recovered = self._recovery_result
         gaps = [*scan.gaps, *(recovered.gaps if recovered is not None else ())]
         for gap in {gap.first_lsn: gap for gap in gaps}.values():
             what = f"frames {gap.first_lsn} to {gap.resumed_lsn - 1} can not be read"
@@ -122,12 +124,12 @@ class JournalCheck:
                 what += f" (byte {gap.position})"
             lost = sum(
                 group.replay.lost_reason is not None
-                and group.replay.covered_lsn < gap.resumed_lsn - 1
+                and group.replay.checkpointed_lsn < gap.resumed_lsn - 1
                 for group in (recovered.groups if recovered is not None else ())
             )
             if recovered is not None and not lost:
                 what += "; a checkpoint has what they told"
-                self._findings.note(gap.path, what, FileVerdict.REBUILT)
+                self._findings.note(gap.path, what, FileCheckStatus.REBUILT)
             else:
                 if lost:
                     what += f": the node may have forgotten votes in {lost} logs"
@@ -140,7 +142,7 @@ class JournalCheck:
 
         Recovery begins with file number `first`, and the last flush is in file number `end_sequence`.
         """
-        path = journal_file.path_of(sequence)
+        path = journal_file.journal_file_path(sequence)
         findings = self._findings
         wrong = await self._file_problem(sequence, header)
         if header is not None and header.version > FORMAT_VERSION:
@@ -152,10 +154,10 @@ class JournalCheck:
         elif sequence >= first and sequence >= end_sequence:
             findings.add_damage(path, wrong, REPLACE_NODE_ADVICE)
         elif sequence < first and header is not None and header.sequence != sequence:
-            findings.note(path, f"{wrong}: it was being reused", FileVerdict.NORMAL)
+            findings.note(path, f"{wrong}: it was being reused", FileCheckStatus.NORMAL)
         else:
             why = "all frames are whole" if sequence >= first else "a checkpoint has what it told"
-            findings.note(path, f"{wrong}; {why}", FileVerdict.REBUILT)
+            findings.note(path, f"{wrong}; {why}", FileCheckStatus.REBUILT)
 
     async def _file_problem(self, sequence: int, header: FileHeader | None) -> str:
         """Return what is wrong with a file's header or size, or an empty string."""
@@ -165,7 +167,7 @@ class JournalCheck:
             return "is of another data directory"
         if header.sequence != sequence:
             return f"its header is of file {header.sequence}"
-        size = await self._files.size(sequence)
+        size = await self._file_reader.size(sequence)
         if size < header.file_bytes:
             return f"has {size} bytes, its header says {header.file_bytes}"
         return ""
@@ -174,14 +176,14 @@ class JournalCheck:
         self, scan: JournalScan, sequence: int, position: int, *, running: bool
     ) -> None:
         """Report an incomplete flush at the end of the journal, if there is one."""
-        head = await self._files.read(sequence, position, FRAME_HEADER_BYTES)
+        head = await self._file_reader.read(sequence, position, FRAME_HEADER_BYTES)
         if int.from_bytes(head[_LSN_BYTES], "little") != scan.next_lsn:
             return  # These are zeros, or leftovers from before the file was reused.
-        path = journal_file.path_of(sequence)
+        path = journal_file.journal_file_path(sequence)
         what = f"the last flush, byte {position}, is not whole"
         if running:
             what += ": nothing in it was reported durable"
-            self._findings.note(path, what, FileVerdict.NORMAL)
+            self._findings.note(path, what, FileCheckStatus.NORMAL)
         else:
             what += "; a checkpoint has all that was before the stop"
-            self._findings.note(path, what, FileVerdict.REBUILT)
+            self._findings.note(path, what, FileCheckStatus.REBUILT)

@@ -18,7 +18,7 @@ from typing import Any, Final, TypeVar
 
 import google_crc32c
 
-from streamlog.storage.log_file import read_log_file
+from streamlog.storage.log_file import read_file_with_log_identity
 from streamlog.storage.sealed_file import DamagedFile, UnknownVersion, read_sealed
 from streamlog.storage.segments.log_state import STATE_MAGIC, LogState, restore_log_state
 from streamlog.storage.segments.segment_file import (
@@ -45,8 +45,8 @@ from streamlog.tools.log_inspection.finding import (
     INDEX_ADVICE,
     NEWER_VERSION_ADVICE,
     VERIFY_NODE_ADVICE,
+    FileCheckStatus,
     FileFindings,
-    FileVerdict,
     file_error_text,
 )
 from streamlog.tools.log_inspection.overlay_disk import OverlayDisk
@@ -96,22 +96,22 @@ class LogCheck:
     ) -> None:
         """Prepare to check `directory`, which is relative to `root`."""
         self._directory = directory
-        self._expected = known
-        self._on_read = on_read
+        self._expected_log = known
+        self._on_bytes_read = on_read
         self._path = root / directory
         self._disk = OverlayDisk(root, on_read)
-        self._identity = known.identity if known is not None else None
+        self._segment_identity = known.identity if known is not None else None
         self._start = known.start if known is not None else 0
         self._end = known.end if known is not None else None
         self._slot_bits = known.slot_bits if known is not None else None
         self._findings = FileFindings()
-        self._bases: dict[str, list[int]] = {
+        self._base_positions_by_suffix: dict[str, list[int]] = {
             SEGMENT_SUFFIX: [],
             INDEX_SUFFIX: [],
             TIME_INDEX_SUFFIX: [],
             STATE_SUFFIX: [],
         }
-        self._active_base: int | None = None
+        self._active_segment_base: int | None = None
         """The first position of the unsealed segment."""
         self._state_file_matches: dict[int, bool] = {}
         """Whether each readable state file, by its end offset, matches the batches."""
@@ -123,23 +123,23 @@ class LogCheck:
         for name in await self._disk.list_directory(self._directory):
             parsed = parse_file_name(name)
             if parsed is not None:
-                self._bases[parsed[1]].append(parsed[0])
+                self._base_positions_by_suffix[parsed[1]].append(parsed[0])
             elif name.endswith(f".{TEMPORARY_SUFFIX}"):
-                self._add_note(name, "was being written", FileVerdict.NORMAL)
+                self._add_note(name, "was being written", FileCheckStatus.NORMAL)
             else:
-                self._add_note(name, "no file of a log", FileVerdict.FOREIGN)
+                self._add_note(name, "no file of a log", FileCheckStatus.FOREIGN)
         needed = self._needed_segments()
-        if self._expected is None:
+        if self._expected_log is None:
             self._start = min(needed, default=0)
         await self._load_state_files(needed)
-        self._check_beginning(needed)
+        self._check_log_start_is_present(needed)
         for base, following in zip(needed, [*needed[1:], self._end], strict=False):
             await self._check_segment(base, following, is_last=base == needed[-1])
         for kind in (INDEX_SUFFIX, TIME_INDEX_SUFFIX):
-            for base in self._bases[kind]:
-                if base not in needed or base == self._active_base:
+            for base in self._base_positions_by_suffix[kind]:
+                if base not in needed or base == self._active_segment_base:
                     self._add_note(
-                        file_name(base, kind), "of no sealed segment", FileVerdict.NORMAL
+                        file_name(base, kind), "of no sealed segment", FileCheckStatus.NORMAL
                     )
         for end, fits in self._state_file_matches.items():
             name = file_name(end, STATE_SUFFIX)
@@ -156,14 +156,14 @@ class LogCheck:
 
         Segments beyond the recovered end of the log are reported as harmless leftovers.
         """
-        known = self._expected
-        bases = self._bases[SEGMENT_SUFFIX]
+        known = self._expected_log
+        bases = self._base_positions_by_suffix[SEGMENT_SUFFIX]
         if known is None:
-            if bases and bases[-1] not in self._bases[INDEX_SUFFIX]:
-                self._active_base = bases[-1]
+            if bases and bases[-1] not in self._base_positions_by_suffix[INDEX_SUFFIX]:
+                self._active_segment_base = bases[-1]
             return bases
         below = [base for base in bases if base < known.end]
-        self._active_base = (
+        self._active_segment_base = (
             known.active_base if known.active_base is not None else max(below, default=0)
         )
         needed: list[int] = []
@@ -175,12 +175,12 @@ class LogCheck:
                     file_name(base, SEGMENT_SUFFIX),
                     f"above {self._position_text(known.end)}, up to which files are believed: what counts "
                     "of it is in the journal",
-                    FileVerdict.NORMAL,
+                    FileCheckStatus.NORMAL,
                 )
         return needed
 
-    def _check_beginning(self, needed: list[int]) -> None:
-        known = self._expected
+    def _check_log_start_is_present(self, needed: list[int]) -> None:
+        known = self._expected_log
         if known is None:
             return
         first = min([*needed, known.end])
@@ -195,29 +195,29 @@ class LogCheck:
 
     async def _check_segment(self, base: int, following: int | None, *, is_last: bool) -> None:
         name = file_name(base, SEGMENT_SUFFIX)
-        index = await self._load_index(base) if base != self._active_base else None
+        index = await self._load_index(base) if base != self._active_segment_base else None
         batches = records = 0
         try:
-            known_bits = None if self._expected is None else self._expected.slot_bits
-            segment = SegmentBatchReader(self._path / name, self._on_read, known_bits)
+            known_bits = None if self._expected_log is None else self._expected_log.slot_bits
+            segment = SegmentBatchReader(self._path / name, self._on_bytes_read, known_bits)
             if segment.slot_bits is not None:
                 self._slot_bits = segment.slot_bits
             self._check_identity(segment, base)
             rebuilt = RebuiltIndex(base, segment.head, index) if index is not None else None
             if base == 0:
                 self._computed_state = LogState()
-            await self._compare_state(base)
+            await self._verify_state_file(base)
             for batch in segment.batches(following):
                 batches += 1
                 records += 0 if batch.header.control else batch.header.record_count
-                self._apply_batch(batch)
+                self._apply_batch_to_state(batch)
                 if (end := batch.header.raft_positions()[1]) in self._state_file_matches:
-                    await self._compare_state(end)
+                    await self._verify_state_file(end)
                 if rebuilt is not None:
                     rebuilt.add(batch)
         except (DamagedSegment, OSError) as error:
             self._computed_state = None
-            self._report_error(name, error, following, is_last=is_last)
+            self._report_segment_error(name, error, following, is_last=is_last)
             return
         if following is not None and segment.end != following:
             self._computed_state = None
@@ -230,7 +230,7 @@ class LogCheck:
             extra = segment.size - segment.position
             if following is not None and extra:
                 what += f"; the {extra} bytes above are not believed and will be cut off"
-                self._add_note(name, what, FileVerdict.NORMAL)
+                self._add_note(name, what, FileCheckStatus.NORMAL)
             else:
                 self._add_note(name, what)
         if index is not None and rebuilt is not None:
@@ -238,32 +238,32 @@ class LogCheck:
 
     def _check_identity(self, segment: SegmentBatchReader, base: int) -> None:
         identity = segment.info.identity
-        if self._identity is None:
-            self._identity = identity
-        if identity != self._identity:
+        if self._segment_identity is None:
+            self._segment_identity = identity
+        if identity != self._segment_identity:
             raise DamagedSegment(
                 f"is of cluster {identity.cluster_id:032x}, group {identity.group_id}: not of "
-                f"this log, group {self._identity.group_id}"
+                f"this log, group {self._segment_identity.group_id}"
             )
         if segment.info.base_offset != base:
             raise DamagedSegment(f"begins at {self._position_text(segment.info.base_offset)}")
 
-    def _report_error(
+    def _report_segment_error(
         self, name: str, error: DamagedSegment | OSError, following: int | None, *, is_last: bool
     ) -> None:
         what = file_error_text(error)
         if following is not None and following <= self._start:
             self._add_note(
-                name, f"{what}; below the log's start, nothing needs it", FileVerdict.NORMAL
+                name, f"{what}; below the log's start, nothing needs it", FileCheckStatus.NORMAL
             )
-        elif self._expected is None and is_last and isinstance(error, TornSegment):
-            self._add_note(name, f"{what}: the node cuts it off", FileVerdict.NORMAL)
+        elif self._expected_log is None and is_last and isinstance(error, TornSegment):
+            self._add_note(name, f"{what}: the node cuts it off", FileCheckStatus.NORMAL)
         else:
             self._add_damage(name, what)
 
     def _report_gap(self, name: str, end: int, following: int, *, is_last: bool) -> None:
         if following <= self._start:
-            self._add_note(name, "below the log's start, and not whole", FileVerdict.NORMAL)
+            self._add_note(name, "below the log's start, and not whole", FileCheckStatus.NORMAL)
             return
         if end > following:
             following_text = self._position_text(following)
@@ -276,7 +276,8 @@ class LogCheck:
         missing = self._missing_range_text(end, following)
         if (
             any(
-                end in self._bases[kind] for kind in (INDEX_SUFFIX, TIME_INDEX_SUFFIX, STATE_SUFFIX)
+                end in self._base_positions_by_suffix[kind]
+                for kind in (INDEX_SUFFIX, TIME_INDEX_SUFFIX, STATE_SUFFIX)
             )
             and not is_last
         ):
@@ -302,15 +303,15 @@ class LogCheck:
             )
             if sealed is not None:
                 contents.append(sealed.content)
-            elif base not in self._bases[kind]:
-                self._add_note(name, "is missing", FileVerdict.REBUILT)
+            elif base not in self._base_positions_by_suffix[kind]:
+                self._add_note(name, "is missing", FileCheckStatus.REBUILT)
         if len(contents) < 2:
             return None
         name = file_name(base, INDEX_SUFFIX)
         try:
             return decode_index(name, contents[0], contents[1], interval=0)
         except DamagedFile as error:
-            self._add_note(name, error.detail, FileVerdict.REBUILT)
+            self._add_note(name, error.detail, FileCheckStatus.REBUILT)
             return None
 
     def _report_index_match(
@@ -320,10 +321,10 @@ class LogCheck:
         rebuilt.seal(segment.end, segment.position)
         if (saved.offsets[-1], saved.positions[-1]) != (segment.end, segment.size):
             # The node notices this itself, and rebuilds the index.
-            self._add_note(name, "does not fit its segment", FileVerdict.REBUILT)
-        elif (saved.encode_offsets(), saved.encode_times()) != (
-            rebuilt.encode_offsets(),
-            rebuilt.encode_times(),
+            self._add_note(name, "does not fit its segment", FileCheckStatus.REBUILT)
+        elif (saved.encode_offset_index(), saved.encode_time_index()) != (
+            rebuilt.encode_offset_index(),
+            rebuilt.encode_time_index(),
         ):
             self._add_damage(name, "ends as its segment does, but does not fit it", INDEX_ADVICE)
         else:
@@ -334,10 +335,10 @@ class LogCheck:
 
     async def _load_state_files(self, needed: list[int]) -> None:
         first = min(needed, default=self._start)
-        for end in self._bases[STATE_SUFFIX]:
+        for end in self._base_positions_by_suffix[STATE_SUFFIX]:
             name = file_name(end, STATE_SUFFIX)
             if end < first or (self._end is not None and end > self._end):
-                self._add_note(name, "of what the files do not hold", FileVerdict.NORMAL)
+                self._add_note(name, "of what the files do not hold", FileCheckStatus.NORMAL)
             elif await self._load_state(end) is not None:
                 self._state_file_matches[end] = True
 
@@ -352,7 +353,9 @@ class LogCheck:
         Raises DamagedFile and OSError.
         """
         path = self._log_path(name)
-        content = await read_log_file(self._disk, path, STATE_MAGIC, self._identity)
+        content = await read_file_with_log_identity(
+            self._disk, path, STATE_MAGIC, self._segment_identity
+        )
         if content is None:
             return None
         state, found = restore_log_state(content, name)
@@ -360,14 +363,14 @@ class LogCheck:
             raise DamagedFile(name, f"ends at {self._position_text(found)}")
         return state
 
-    def _apply_batch(self, batch: ValidatedBatch) -> None:
+    def _apply_batch_to_state(self, batch: ValidatedBatch) -> None:
         computed = self._computed_state
         if computed is not None and batch.header.term < computed.last_term:
             computed = self._computed_state = None
         if computed is not None:
             computed.apply(batch.header, batch.frame)
 
-    async def _compare_state(self, end: int) -> None:
+    async def _verify_state_file(self, end: int) -> None:
         """Check that the `.state` file at position `end` agrees with the batches read so far.
 
         If it does, the following batches are applied to the file's state.
@@ -417,15 +420,19 @@ class LogCheck:
         except UnknownVersion as error:
             self._add_damage(name, error.detail, NEWER_VERSION_ADVICE)
         except (DamagedFile, OSError) as error:
-            self._add_note(name, file_error_text(error), FileVerdict.REBUILT)
+            self._add_note(name, file_error_text(error), FileCheckStatus.REBUILT)
         return None
 
-    def _add_note(self, name: str, what: str, verdict: FileVerdict = FileVerdict.OK) -> None:
+    def _add_note(
+        self, name: str, what: str, verdict: FileCheckStatus = FileCheckStatus.OK
+    ) -> None:
         self._findings.note(self._log_path(name), what, verdict)
 
     def _add_damage(self, name: str, what: str, advice: str | None = None) -> None:
         if advice is None:
-            advice = self._expected.advice if self._expected is not None else VERIFY_NODE_ADVICE
+            advice = (
+                self._expected_log.advice if self._expected_log is not None else VERIFY_NODE_ADVICE
+            )
         self._findings.add_damage(self._log_path(name), what, advice)
 
 

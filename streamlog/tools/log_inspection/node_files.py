@@ -16,8 +16,8 @@ from streamlog.storage.sealed_file import UnknownVersion
 from streamlog.storage.v1 import storage_pb2
 from streamlog.tools.log_inspection.finding import (
     NEWER_VERSION_ADVICE,
+    FileCheckStatus,
     FileFindings,
-    FileVerdict,
     file_error_text,
 )
 from streamlog.tools.log_inspection.overlay_disk import OverlayDisk
@@ -30,10 +30,10 @@ async def check_node_identity(
     try:
         found = await load_identity(disk)
     except (IdentityRefused, OSError) as error:
-        findings.add_node_damage(identity.PATH, file_error_text(error))
+        findings.add_node_file_damage(identity.PATH, file_error_text(error))
         return None
     if found is None:
-        findings.add_node_damage(identity.PATH, "is missing")
+        findings.add_node_file_damage(identity.PATH, "is missing")
     else:
         findings.note(identity.PATH, f"node {found.node_id} of cluster {found.cluster_id:032x}")
     return found
@@ -51,10 +51,10 @@ async def check_local_state(
     try:
         await file.load()
     except DecodeError as error:
-        findings.add_node_damage(path, f"can not be parsed: {error}")
+        findings.add_node_file_damage(path, f"can not be parsed: {error}")
         return None
     except (StorageFailed, OSError) as error:
-        findings.add_node_damage(
+        findings.add_node_file_damage(
             path, file_error_text(error).removesuffix(f". {local_state.RECOVERY_ADVICE}")
         )
         return None
@@ -64,11 +64,13 @@ async def check_local_state(
     if bootstrap_record is None and cluster_id == 0:
         findings.note(path, "the node belongs to no cluster yet")
     elif bootstrap_record is None:
-        findings.add_node_damage(path, f"is missing, but the node is of cluster {cluster_id:032x}")
+        findings.add_node_file_damage(
+            path, f"is missing, but the node is of cluster {cluster_id:032x}"
+        )
         return None
     elif cluster_id not in {0, bootstrap_record.cluster_id}:
         found = f"is of cluster {bootstrap_record.cluster_id:032x}"
-        findings.add_node_damage(path, f"{found}, the node of cluster {cluster_id:032x}")
+        findings.add_node_file_damage(path, f"{found}, the node of cluster {cluster_id:032x}")
         return None
     else:
         findings.note(path, f"replicas up to metadata offset {state.created_through}")
@@ -108,12 +110,14 @@ async def check_checkpoints(
                 what = f"logs {len(message.groups)}, journal up to LSN {message.begin_lsn}"
                 findings.note(path, what + (", clean stop" * message.clean_stop))
             elif name.endswith(".tmp"):
-                findings.note(path, "was being written", FileVerdict.NORMAL)
+                findings.note(path, "was being written", FileCheckStatus.NORMAL)
             else:
-                findings.note(path, "no checkpoint", FileVerdict.FOREIGN)
+                findings.note(path, "no checkpoint", FileCheckStatus.FOREIGN)
     for path, what in damaged:
         if sound:
-            findings.note(path, f"{what}; the node begins with the other one", FileVerdict.REBUILT)
+            findings.note(
+                path, f"{what}; the node begins with the other one", FileCheckStatus.REBUILT
+            )
         else:
-            findings.add_node_damage(path, what)
+            findings.add_node_file_damage(path, what)
     return sound

@@ -29,18 +29,18 @@ class OverlayFile:
         """Create a file whose first `size` bytes are read from the real file `origin`."""
         self.path = path
         self._real_path = origin
-        self._real_bytes = size
-        self._on_read = on_read
+        self._unchanged_prefix_bytes = size
+        self._on_bytes_read = on_read
         self._memory_tail = bytearray()
 
     def read_nowait(self, offset: int, length: int) -> bytes:
         """Read `length` bytes, or fewer at the end of the file. Raises OSError."""
         data = b""
-        if size := max(0, min(length, self._real_bytes - offset)):
-            self._on_read(size)
+        if size := max(0, min(length, self._unchanged_prefix_bytes - offset)):
+            self._on_bytes_read(size)
             with self._real_path.open("rb", buffering=0) as file:
                 data = os.pread(file.fileno(), size, offset)
-        begin = max(0, offset - self._real_bytes)
+        begin = max(0, offset - self._unchanged_prefix_bytes)
         return data + self._memory_tail[begin : begin + length - size]
 
     async def read(self, offset: int, length: int) -> bytes:
@@ -50,10 +50,10 @@ class OverlayFile:
         data = b"".join(buffers)
         if self.read_nowait(offset, len(data)) == data:
             return  # Recovery rewrites most of what it has read.
-        if offset < self._real_bytes:
-            self._memory_tail[:0] = self.read_nowait(offset, self._real_bytes - offset)
-            self._real_bytes = offset
-        begin = offset - self._real_bytes
+        if offset < self._unchanged_prefix_bytes:
+            self._memory_tail[:0] = self.read_nowait(offset, self._unchanged_prefix_bytes - offset)
+            self._unchanged_prefix_bytes = offset
+        begin = offset - self._unchanged_prefix_bytes
         self._memory_tail.extend(bytes(max(0, begin - len(self._memory_tail))))
         self._memory_tail[begin : begin + len(data)] = data
 
@@ -64,12 +64,14 @@ class OverlayFile:
         pass
 
     async def truncate(self, size: int) -> None:
-        self._real_bytes = min(self._real_bytes, size)
-        del self._memory_tail[size - self._real_bytes :]
-        self._memory_tail.extend(bytes(size - self._real_bytes - len(self._memory_tail)))
+        self._unchanged_prefix_bytes = min(self._unchanged_prefix_bytes, size)
+        del self._memory_tail[size - self._unchanged_prefix_bytes :]
+        self._memory_tail.extend(
+            bytes(size - self._unchanged_prefix_bytes - len(self._memory_tail))
+        )
 
     async def size(self) -> int:
-        return self._real_bytes + len(self._memory_tail)
+        return self._unchanged_prefix_bytes + len(self._memory_tail)
 
     async def close(self) -> None:
         pass
@@ -84,7 +86,7 @@ class OverlayDisk:
     def __init__(self, root: Path, on_read: Callable[[int], None] = lambda _: None) -> None:
         """Call `on_read` with each number of bytes that is read from a real file."""
         self._root = root
-        self._on_read = on_read
+        self._on_bytes_read = on_read
         self._files: dict[str, OverlayFile | None] = {}
         """The files that were opened or changed. None marks a removed file."""
         self._directories: dict[str, None] = {}
@@ -94,11 +96,11 @@ class OverlayDisk:
         self, path: str, *, create: bool = False, writable: bool = True, journal: bool = False
     ) -> OverlayFile:
         del writable, journal
-        file = self._find(path)
+        file = self._find_file(path)
         if create:
             if file is not None:
                 raise OSError(errno.EEXIST, os.strerror(errno.EEXIST), path)
-            file = self._files[path] = OverlayFile(path, self._root / path, 0, self._on_read)
+            file = self._files[path] = OverlayFile(path, self._root / path, 0, self._on_bytes_read)
         return file or _raise_not_found(path)
 
     async def list_directory(self, path: str) -> Sequence[str]:
@@ -121,12 +123,12 @@ class OverlayDisk:
             path = path.rpartition("/")[0]
 
     async def rename(self, source: str, target: str) -> None:
-        file = self._find(source) or _raise_not_found(source)
+        file = self._find_file(source) or _raise_not_found(source)
         file.path = target
         self._files |= {source: None, target: file}
 
     async def remove(self, path: str) -> None:
-        self._files[path] = None if self._find(path) else _raise_not_found(path)
+        self._files[path] = None if self._find_file(path) else _raise_not_found(path)
 
     async def remove_tree(self, path: str) -> None:
         raise OSError(errno.EROFS, os.strerror(errno.EROFS), path)
@@ -141,7 +143,7 @@ class OverlayDisk:
     async def lock(self) -> None:
         raise OSError(errno.EROFS, os.strerror(errno.EROFS), str(self._root))
 
-    def _find(self, path: str) -> OverlayFile | None:
+    def _find_file(self, path: str) -> OverlayFile | None:
         """Return the file with its changes, or None if it does not exist. Raises OSError."""
         if path not in self._files:
             origin = self._root / path
@@ -151,7 +153,7 @@ class OverlayDisk:
                 return None
             if not origin.is_file():
                 raise OSError(errno.EISDIR, "not a regular file", path)
-            self._files[path] = OverlayFile(path, origin, size, self._on_read)
+            self._files[path] = OverlayFile(path, origin, size, self._on_bytes_read)
         return self._files[path]
 
 

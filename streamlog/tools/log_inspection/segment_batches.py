@@ -32,7 +32,7 @@ from streamlog.storage.segments.segment_file import (
     FOOTER_TAG,
     SEGMENT_INFO_BYTES,
     SegmentInfo,
-    check_frame_belongs,
+    check_frame_belongs_to_log,
     decode_segment_info,
 )
 from streamlog.v1 import batch_pb2
@@ -70,14 +70,14 @@ def position_text(position: int, slot_bits: int | None) -> str:
     return f"log position {position}" if slot_bits is None else f"offset {position >> slot_bits}"
 
 
-def _slot_bits(first_frame: bytes, info: SegmentInfo) -> int | None:
+def _slot_bits_of_first_batch(first_frame: bytes, info: SegmentInfo) -> int | None:
     """Return how many low bits of the log's positions count control entries, from its first batch.
 
     Return None if the segment's first batch is corrupt, or belongs to another file.
     """
     try:
         header = read_header(first_frame)
-        check_frame_belongs(header, info.identity, info.base_offset, 0)
+        check_frame_belongs_to_log(header, info.identity, info.base_offset, 0)
     except CorruptFrame:
         return None
     return header.slot_bits
@@ -100,7 +100,7 @@ class SegmentBatchReader:
         Without `slot_bits`, the layout of the log's positions is taken from the first batch.
         """
         self._path = path
-        self._on_read = on_read
+        self._on_bytes_read = on_read
         self.size = path.stat().st_size
         with path.open("rb") as file:
             self.head = file.read(SEGMENT_INFO_BYTES)
@@ -113,11 +113,13 @@ class SegmentBatchReader:
             raise DamagedSegment(error.detail) from error
         self.end = self.info.base_offset
         """The log position at which the batches so far end."""
-        self.slot_bits = _slot_bits(first_frame, self.info) if slot_bits is None else slot_bits
+        self.slot_bits = (
+            _slot_bits_of_first_batch(first_frame, self.info) if slot_bits is None else slot_bits
+        )
         """The log's slot bits, as in `GroupCreation`, or None if no valid first batch gives them."""
         self.position = SEGMENT_INFO_BYTES
         """The byte at which the next batch begins."""
-        self._term = 0
+        self._last_term = 0
 
     @property
     def range_text(self) -> str:
@@ -167,7 +169,7 @@ class SegmentBatchReader:
         if len(chunk) - at >= length:
             return chunk, at
         more = file.read(max(CHUNK_BYTES, length))
-        self._on_read(len(more))
+        self._on_bytes_read(len(more))
         return chunk[at:] + more, 0
 
     def _validate_frame(self, frame: bytes) -> ValidatedBatch:
@@ -179,12 +181,12 @@ class SegmentBatchReader:
             raise CorruptFrame(
                 0, f"format version {version}; this version knows {NEWEST_FORMAT_VERSION}"
             )
-        check_frame_belongs(header, identity, self.end, 0)
-        if header.term < self._term:
-            raise CorruptFrame(0, f"term {header.term} comes after term {self._term}")
+        check_frame_belongs_to_log(header, identity, self.end, 0)
+        if header.term < self._last_term:
+            raise CorruptFrame(0, f"term {header.term} comes after term {self._last_term}")
         if not header.control and not is_payload_intact(header, batch.payload):
             raise CorruptFrame(0, "the producer's checksum is wrong")
-        self._term = header.term
+        self._last_term = header.term
         return batch
 
     def _check_footer(self, rest: bytes) -> None:

@@ -60,7 +60,9 @@ class LogVerification:
         nodes = [path] if is_data_directory(path) else []
         nodes = nodes or [below for below in sorted(path.iterdir()) if is_data_directory(below)]
         logs = (
-            [] if nodes else sorted({_directory_of(file, path) for file in path.rglob("*.segment")})
+            []
+            if nodes
+            else sorted({_directory_to_check(file, path) for file in path.rglob("*.segment")})
         )
         if not nodes and not logs:
             expected = ", ".join((*NODE_FILES, *(f"{name}/" for name in NODE_DIRECTORIES)))
@@ -116,7 +118,7 @@ class LogVerification:
         self._show_status(f"{self._current_step}; {format_size(self.read_bytes)} read")
 
 
-def _directory_of(segment: Path, below: Path) -> Path:
+def _directory_to_check(segment: Path, below: Path) -> Path:
     """Return the directory to check for a segment file that was found under `below`.
 
     That is the file's own directory or, for a file of cleaned records, the directory with their manifest.

@@ -51,7 +51,7 @@ async def plan_replacement(admin: Admin, old: int, new: int) -> list[str]:
             f" server --node-id {new} --controllers {controllers}"
         )
     steps = []
-    if wanted := _controllers_after(cluster, old, new):
+    if wanted := _controllers_after_replacement(cluster, old, new):
         await admin.set_controllers(wanted, validate_only=True)
         steps.append(f"would make node {new} a controller in the place of node {old}")
     replica_count = await admin.drain_node(old, replacement_node_id=new, validate_only=True)
@@ -73,7 +73,7 @@ async def run_replacement(
     if find_node(cluster, old) is None:
         yield f"node {old} is removed already"
         return
-    wanted = _controllers_after(cluster, old, new)
+    wanted = _controllers_after_replacement(cluster, old, new)
     if wanted:
         await admin.set_controllers(wanted)
         yield f"node {new} is a controller in the place of node {old}"
@@ -88,7 +88,7 @@ async def run_replacement(
     yield f"node {old} is removed; if its process runs, stop it"
 
 
-def _controllers_after(cluster: ClusterDescription, old: int, new: int) -> list[int]:
+def _controllers_after_replacement(cluster: ClusterDescription, old: int, new: int) -> list[int]:
     """Return the controllers with `new` in place of `old`, or [] if `old` is not a controller."""
     present = controllers_of(cluster)
     return sorted({new, *present} - {old}) if old in present else []

@@ -34,7 +34,7 @@ class MoveTracker:
         self._admin = admin
         self._pending_moves = {(each.topic, each.partition): each for each in wanted}
         self._total = len(self._pending_moves)
-        self._mismatch_polls: dict[tuple[str, int], int] = {}
+        self._wrong_placement_poll_counts: dict[tuple[str, int], int] = {}
 
     async def poll_progress(self) -> str | None:
         """Describe the remaining work, or return None if all partitions have arrived.
@@ -44,14 +44,14 @@ class MoveTracker:
         moves = {(move.topic, move.partition): move for move in await self._admin.list_moves()}
         for topic in dict.fromkeys(topic for topic, number in self._pending_moves):
             if any(key[0] == topic and key not in moves for key in self._pending_moves):
-                await self._check_topic(topic)
+                await self._update_moves_of_topic(topic)
         if not self._pending_moves:
             return None
         arrived = self._total - len(self._pending_moves)
         ours = [moves[key] for key in self._pending_moves if key in moves]
         return f"{arrived} of {format_count(self._total, 'partition')} moved{_moves_in_progress_text(ours)}"
 
-    async def _check_topic(self, topic: str) -> None:
+    async def _update_moves_of_topic(self, topic: str) -> None:
         from streamlog.client import TopicUnknown
 
         try:
@@ -69,8 +69,10 @@ class MoveTracker:
             if partition.replica_node_ids == assignment.node_ids:
                 del self._pending_moves[key]
                 continue
-            self._mismatch_polls[key] = self._mismatch_polls.get(key, 0) + 1
-            if self._mismatch_polls[key] >= STALE_POLLS_MAX:
+            self._wrong_placement_poll_counts[key] = (
+                self._wrong_placement_poll_counts.get(key, 0) + 1
+            )
+            if self._wrong_placement_poll_counts[key] >= STALE_POLLS_MAX:
                 raise CommandFailed(
                     f"{topic}/{partition.partition} is on nodes "
                     f"{join_node_ids(partition.replica_node_ids)} and not on "
@@ -85,9 +87,9 @@ class DrainTracker:
         """Track the drain of one node or, with the host's other nodes as `siblings`, of a whole host."""
         self._admin = admin
         self._node_id = node_id
-        self._siblings = siblings
+        self._other_node_ids_of_host = siblings
         self._initial_replica_count: int | None = None
-        self._not_draining_polls = 0
+        self._not_draining_poll_count = 0
 
     async def poll_progress(self) -> str | None:
         """Describe the remaining work, or return None if the node is empty.
@@ -100,15 +102,18 @@ class DrainTracker:
         if node is None:
             return None
         if node.condition is not NodeCondition.DRAINING:
-            self._not_draining_polls += 1
-            if self._not_draining_polls >= STALE_POLLS_MAX:
+            self._not_draining_poll_count += 1
+            if self._not_draining_poll_count >= STALE_POLLS_MAX:
                 raise CommandFailed(
                     f"node {self._node_id} is no longer draining: somebody returned it to service"
                 )
             return "nothing has moved yet"
-        self._not_draining_polls = 0
+        self._not_draining_poll_count = 0
         replica_count = await self._admin.drain_node(
-            self._node_id, force=True, validate_only=True, whole_host=bool(self._siblings)
+            self._node_id,
+            force=True,
+            validate_only=True,
+            whole_host=bool(self._other_node_ids_of_host),
         )
         if replica_count == 0:
             return None
@@ -116,7 +121,7 @@ class DrainTracker:
         moves = [
             move
             for move in await self._admin.list_moves()
-            if {self._node_id, *self._siblings}.intersection(move.leaving_node_ids)
+            if {self._node_id, *self._other_node_ids_of_host}.intersection(move.leaving_node_ids)
         ]
         gone = self._initial_replica_count - replica_count
         how_far = (
@@ -133,7 +138,7 @@ class VoterTracker:
         """Track the node ids in `wanted`, which must be in ascending order."""
         self._admin = admin
         self._desired_voters = wanted
-        self._mismatch_polls = 0
+        self._mismatch_poll_count = 0
 
     async def poll_progress(self) -> str | None:
         """Describe the remaining work, or return None if exactly the desired nodes vote.
@@ -145,8 +150,10 @@ class VoterTracker:
         voters = list(cluster.metadata_voter_node_ids)
         if self._desired_voters == named == voters:
             return None
-        self._mismatch_polls = self._mismatch_polls + 1 if self._desired_voters != named else 0
-        if self._mismatch_polls >= STALE_POLLS_MAX:
+        self._mismatch_poll_count = (
+            self._mismatch_poll_count + 1 if self._desired_voters != named else 0
+        )
+        if self._mismatch_poll_count >= STALE_POLLS_MAX:
             raise CommandFailed(
                 f"the controllers are now set to {join_node_ids(named)} and not "
                 f"{join_node_ids(self._desired_voters)}: somebody else changed them in the meantime"

@@ -15,7 +15,7 @@ from streamlog.client.connections.cluster_metadata import CachedTopic, ClusterMe
 from streamlog.client.connections.connection import LOG_SERVICE
 from streamlog.client.connections.leader_calls import LeaderRouter
 from streamlog.client.connections.offset_lookup import OffsetLookup
-from streamlog.client.errors import from_transport, from_wire
+from streamlog.client.errors import error_from_proto, error_from_transport
 from streamlog.client.produce.record_encoder import OFFSET_FIELDS, encode_headers, encode_record
 from streamlog.client.records import Headers
 from streamlog.client.transport import TransportError, TransportStream
@@ -57,7 +57,7 @@ def as_bytes(content: str | bytes | None) -> bytes | None:
     return content.encode() if isinstance(content, str) else content
 
 
-def content_of(row: OutboxRow) -> RecordContent:
+def record_content_of(row: OutboxRow) -> RecordContent:
     """Return the key, value and headers of the row's record, without the `outbox.id` header."""
     headers = tuple((name, as_bytes(value)) for name, value in row.headers or ())
     return as_bytes(row.key), as_bytes(row.value), headers
@@ -159,13 +159,13 @@ class OutboxProducer:
             try:
                 answer = await leader.watch.wait(_produce(stream, entry))
             except TransportError as failure:
-                raise from_transport(failure, address) from None
+                raise error_from_transport(failure, address) from None
             finally:
                 stream.cancel()
         if not answer.results:
             raise ConnectionLost(f"{address} ended the stream", retriable=True)
         if answer.results[0].HasField("error"):
-            raise from_wire(answer.results[0].error)
+            raise error_from_proto(answer.results[0].error)
 
     def _build_record_batch(self, batch: OutboxBatch, rows: Sequence[OutboxRow]) -> RecordBatch:
         content = b"".join(encode_row(row, index, batch.token) for index, row in enumerate(rows))

@@ -30,8 +30,8 @@ from streamlog.tools.outbox.batches import (
     OutboxProducer,
     RecordContent,
     as_bytes,
-    content_of,
     encode_row,
+    record_content_of,
 )
 from streamlog.tools.outbox.table import ROW_BYTES_MAX, OutboxRow, OutboxTable, RowId, RowLocks
 from streamlog.tools.reporting import NoteCallback
@@ -66,10 +66,10 @@ class OutboxReader:
     def __init__(self, table: OutboxTable, batches: OutboxProducer, note: NoteCallback) -> None:
         self._table = table
         self._producer = batches
-        self._note = note
-        self._postponed: dict[str | RowId, str] = {}
+        self._notify_user = note
+        self._postponed_reasons: dict[str | RowId, str] = {}
         """Topics and ids of rows that wait for the next retry, and why."""
-        self._postponed_before: dict[str | RowId, str] = {}
+        self._previous_postponed_reasons: dict[str | RowId, str] = {}
         self._has_moved_rows = False
 
     async def run(self) -> None:
@@ -91,8 +91,8 @@ class OutboxReader:
             if await self._run_round():
                 retry_at_s = min(retry_at_s, time.monotonic() + RETRY_S)
             if time.monotonic() >= retry_at_s:
-                self._postponed_before = self._postponed
-                self._postponed = {}
+                self._previous_postponed_reasons = self._postponed_reasons
+                self._postponed_reasons = {}
                 retry_at_s = math.inf
 
     async def _run_round(self) -> bool:
@@ -100,8 +100,8 @@ class OutboxReader:
 
         Return True if some rows were moved, or if there were none to read.
         """
-        topics = [each for each in self._postponed if isinstance(each, str)]
-        ids = [each for each in self._postponed if not isinstance(each, str)]
+        topics = [each for each in self._postponed_reasons if isinstance(each, str)]
+        ids = [each for each in self._postponed_reasons if not isinstance(each, str)]
         by_topic = defaultdict(list)
         for row in await self._table.next_rows(topics, ids):
             by_topic[row.topic].append(row)
@@ -113,8 +113,10 @@ class OutboxReader:
             by_topic, lambda name: self._plan_batches(name, by_topic[name])
         )
         transfers = [transfer for each in planned.values() for transfer in each]
-        found = await map_concurrently(transfers, self._look_up_in_log)
-        transfers = await self._commit_marks([each for each in transfers if found[each]])
+        found = await map_concurrently(transfers, self._look_up_batch_in_log)
+        transfers = await self._record_batch_ids_in_rows(
+            [each for each in transfers if found[each]]
+        )
         if transfers:
             await self._send_and_delete(transfers)
         return self._has_moved_rows
@@ -123,7 +125,7 @@ class OutboxReader:
         try:
             topic = await self._producer.topic(name)
             if marked := [row for row in rows if row.batch is not None]:
-                return self._plan_marked_rows(topic, marked)
+                return self._plan_retries(topic, marked)
             return [
                 _BatchTransfer(await self._producer.new(topic, to), part, part, is_new=True)
                 for to, part in self._rows_that_fit(topic, rows).items()
@@ -162,7 +164,7 @@ class OutboxReader:
                 chosen[to].append(row)
         return chosen
 
-    def _plan_marked_rows(self, topic: CachedTopic, rows: list[OutboxRow]) -> list[_BatchTransfer]:
+    def _plan_retries(self, topic: CachedTopic, rows: list[OutboxRow]) -> list[_BatchTransfer]:
         """Plan another attempt for rows whose `batch` column shows an earlier, unfinished attempt."""
         plan = defaultdict(list)
         for row in rows:
@@ -185,7 +187,7 @@ class OutboxReader:
                 transfers.append(_BatchTransfer(batch, part, fitting, is_new=False))
         return transfers
 
-    async def _look_up_in_log(self, transfer: _BatchTransfer) -> bool:
+    async def _look_up_batch_in_log(self, transfer: _BatchTransfer) -> bool:
         """Record the partition's end offset in `transfer`, and any records of its batch already stored.
 
         Return False if the cluster did not answer.
@@ -201,7 +203,9 @@ class OutboxReader:
             return False
         return True
 
-    async def _commit_marks(self, transfers: list[_BatchTransfer]) -> list[_BatchTransfer]:
+    async def _record_batch_ids_in_rows(
+        self, transfers: list[_BatchTransfer]
+    ) -> list[_BatchTransfer]:
         """Write each batch's identity to the `batch` column of its rows, and commit before sending.
 
         Return the transfers whose rows could all be locked.
@@ -231,7 +235,9 @@ class OutboxReader:
         Once a row is left out, so are the later rows with the same key, which keeps their order.
         """
         busy = [row for row in rows if row.id in locked.busy]
-        if len(busy) > LOCKED_KEYS_MAX or (busy and len(self._postponed) > POSTPONED_MAX // 2):
+        if len(busy) > LOCKED_KEYS_MAX or (
+            busy and len(self._postponed_reasons) > POSTPONED_MAX // 2
+        ):
             self._postpone(busy[0].topic, busy[0], f"of its topic: {ROW_LOCKED_TEXT}")
             return []
         available = []
@@ -271,7 +277,7 @@ class OutboxReader:
                 if rest := [row for row in transfer.rows if row.id not in done_ids]:
                     await self._table.mark(rest, None)
                     if transfer.stored:
-                        self._note(
+                        self._notify_user(
                             f"row {rest[0].id} was updated after an interrupted attempt to send it;"
                             " its new content follows in another record"
                         )
@@ -296,7 +302,7 @@ class OutboxReader:
         left = transfer.stored.copy()
         done = []
         for row in transfer.rows:
-            if left[content := content_of(row)] > 0:
+            if left[content := record_content_of(row)] > 0:
                 left[content] -= 1
                 done.append(row)
         return done
@@ -313,10 +319,15 @@ class OutboxReader:
 
     def _postpone(self, what: str | RowId, row: OutboxRow, why: str) -> None:
         """Postpone a topic or a row until the next retry, and report the reason once."""
-        if what not in self._postponed and self._postponed_before.get(what) != why:
-            self._note(f"row {row.id} for {row.topic[:249]!r} waits, with the later rows {why}")
-        self._postponed.setdefault(what, why)
-        if len(self._postponed) > POSTPONED_MAX:
+        if (
+            what not in self._postponed_reasons
+            and self._previous_postponed_reasons.get(what) != why
+        ):
+            self._notify_user(
+                f"row {row.id} for {row.topic[:249]!r} waits, with the later rows {why}"
+            )
+        self._postponed_reasons.setdefault(what, why)
+        if len(self._postponed_reasons) > POSTPONED_MAX:
             raise CommandFailed(
                 f"over {POSTPONED_MAX:,} keys and topics wait; correct the rows named above"
             )

@@ -40,10 +40,10 @@ async def read_outbox(
     async with new_client() as client:
         batches = OutboxProducer(client)
         await batches.init_producer()
-        await _SessionLoop(options, name, batches, lambda text: note(redact_urls(text))).run()
+        await _ReconnectLoop(options, name, batches, lambda text: note(redact_urls(text))).run()
 
 
-class _SessionLoop:
+class _ReconnectLoop:
     """Runs the outbox reader in a PostgreSQL session, and reconnects whenever the session fails.
 
     Once the table has been usable, no database error ends the command.
@@ -53,9 +53,9 @@ class _SessionLoop:
         self, options: dict[str, Any], name: str, batches: OutboxProducer, note: NoteCallback
     ) -> None:
         self._options = options
-        self._name = name
+        self._table_name = name
         self._producer = batches
-        self._note = note
+        self._notify_user = note
         self._give_up_at_s = time.monotonic() + FIRST_CONNECT_TIMEOUT_S
         self._has_started = False
         self._last_problem = ""
@@ -65,9 +65,9 @@ class _SessionLoop:
             try:
                 session = await psycopg.AsyncConnection.connect(autocommit=True, **self._options)
                 async with session:
-                    await self._lock_and_read(OutboxTable(session, self._name))
+                    await self._lock_and_read(OutboxTable(session, self._table_name))
             except TableChanged:
-                self._note(f"{self._name} was recreated or altered; starting over")
+                self._notify_user(f"{self._table_name} was recreated or altered; starting over")
                 continue
             except psycopg.Error as error:
                 self._handle_error(error)
@@ -78,15 +78,15 @@ class _SessionLoop:
         self._has_started = True
         self._last_problem = ""
         if not is_reader:
-            self._note(f"standing by: another reader has {table.name}")
+            self._notify_user(f"standing by: another reader has {table.name}")
             while not await table.try_become_reader():
                 await asyncio.sleep(RETRY_S)
-        self._note(f"reading {table.name}")
+        self._notify_user(f"reading {table.name}")
         if not table.has_ordered_ids:
-            self._note(
+            self._notify_user(
                 "the column id is a uuid, so rows are not sent in the order of their inserts"
             )
-        await OutboxReader(table, self._producer, self._note).run()
+        await OutboxReader(table, self._producer, self._notify_user).run()
 
     def _handle_error(self, error: psycopg.Error) -> None:
         """Report a database error to the user, unless it repeats the previous one.
@@ -96,11 +96,13 @@ class _SessionLoop:
         """
         why = "PostgreSQL: " + " ".join((error.diag.message_primary or str(error)).split())
         if isinstance(error, psycopg.ProgrammingError):
-            why += f"; the reader selects, updates and deletes in {self._name} (see --print-sql)"
+            why += (
+                f"; the reader selects, updates and deletes in {self._table_name} (see --print-sql)"
+            )
         if not (self._has_started or self._may_be_temporary(error)):
             raise CommandFailed(redact_urls(why)) from None
         if why != self._last_problem:
-            self._note(f"{why}; connecting again")
+            self._notify_user(f"{why}; connecting again")
         self._last_problem = why
 
     def _may_be_temporary(self, error: psycopg.Error) -> bool:

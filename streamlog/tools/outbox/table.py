@@ -175,7 +175,7 @@ class OutboxTable:
     def __init__(self, connection: AsyncConnection, name: str) -> None:
         self._connection = connection
         self.name = name
-        self._shape: tuple[int, ...] = ()
+        self._oid_and_column_types: tuple[int, ...] = ()
         self._sql_fragments = {"table": name}
         """The parts of the statements that depend on the table."""
 
@@ -191,7 +191,13 @@ class OutboxTable:
         if the column `id` has an unsupported type.
         """
         await self._execute(_SESSION_SETUP_SQL)
-        self._shape = oid, id_type, key_type, value_type, *_ = await self._read_shape()
+        self._oid_and_column_types = (
+            oid,
+            id_type,
+            key_type,
+            value_type,
+            *_,
+        ) = await self._read_oid_and_column_types()
         if id_type not in _ID_TYPES:
             raise CommandFailed(f"the column id of {self.name} must be a whole number or a uuid")
         self._sql_fragments["id"] = _ID_TYPES[id_type]
@@ -220,7 +226,7 @@ class OutboxTable:
         found = await self._execute(_MARKED_ROWS_SQL, held_topics) or await self._execute(
             _OLDEST_ROWS_SQL, held_topics, held_ids, ROUND_ROWS, ROUND_BYTES
         )
-        if found and await self._read_shape() != self._shape:
+        if found and await self._read_oid_and_column_types() != self._oid_and_column_types:
             raise TableChanged
         return list(map(OutboxRow._make, found))
 
@@ -254,7 +260,7 @@ class OutboxTable:
         """Delete rows that this transaction has locked with `lock_rows`."""
         await self._execute(f"DELETE FROM {{table}} {_WHERE_IDS_SQL}", [row.id for row in rows])
 
-    async def _read_shape(self) -> tuple[int, ...]:
+    async def _read_oid_and_column_types(self) -> tuple[int, ...]:
         """Return the table's OID and the types of its columns."""
         async with AsyncRawCursor(self._connection) as cursor:
             await cursor.execute(

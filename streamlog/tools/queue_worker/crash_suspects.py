@@ -45,7 +45,7 @@ class CrashSuspects:
         return checksum in self._cached_checksums
 
 
-class WorkerMessages:
+class WorkerInFlightMessages:
     """The messages that one worker process is handling, kept in shared memory in case it crashes.
 
     A few messages that the process has recently finished may still be listed.
@@ -56,7 +56,7 @@ class WorkerMessages:
         slots = 2 * concurrency  # A handler begins while its predecessor's message is settled.
         self._checksums = RawArray(c_uint32, slots)
         self._messages: list[Message[Any] | None] = [None] * slots
-        self._slot = 0
+        self._last_slot_index = 0
 
     def record_arrival(self, message: Message[Any]) -> bool:
         """Record that the worker process has received a message.
@@ -65,12 +65,12 @@ class WorkerMessages:
         others.
         """
         for _ in self._messages:
-            self._slot = (self._slot + 1) % len(self._messages)
-            if (previous := self._messages[self._slot]) is None or previous.is_settled:
+            self._last_slot_index = (self._last_slot_index + 1) % len(self._messages)
+            if (previous := self._messages[self._last_slot_index]) is None or previous.is_settled:
                 break
         checksum = crc32(message.id.encode()) or 1  # 0 marks an empty slot.
-        self._messages[self._slot] = message
-        self._checksums[self._slot] = checksum
+        self._messages[self._last_slot_index] = message
+        self._checksums[self._last_slot_index] = checksum
         return message.deliveries > 1 and checksum in self._suspects
 
     def mark_as_suspects(self) -> None:

@@ -20,7 +20,7 @@ from typing import Any, Final
 
 from streamlog.model.command_failure import EXIT_FAILED, EXIT_INTERRUPTED, CommandFailed
 from streamlog.model.text import format_count
-from streamlog.tools.queue_worker.crash_suspects import CrashSuspects, WorkerMessages
+from streamlog.tools.queue_worker.crash_suspects import CrashSuspects, WorkerInFlightMessages
 from streamlog.tools.queue_worker.worker_process import (
     EXITING_REPORT,
     READY_REPORT,
@@ -43,12 +43,12 @@ def _kill_process_group(child: BaseProcess) -> None:
 
 
 @dataclass(slots=True, eq=False)
-class _Child:
+class _WorkerProcess:
     """The supervisor's record of one worker process, and of what the process has reported."""
 
     process: BaseProcess
     pipe: Connection
-    held: WorkerMessages
+    held: WorkerInFlightMessages
     is_ready: bool = False
     is_retiring: bool = False
     is_exiting: bool = False
@@ -64,11 +64,11 @@ class WorkerSupervisor:
         self._process_count = processes
         self._print_status = say
         self._context = get_context("spawn")  # gRPC does not survive a fork.
-        self._children: list[_Child] = []
-        self._suspects = CrashSuspects()
+        self._children: list[_WorkerProcess] = []
+        self._crash_suspects = CrashSuspects()
         self._signal_count = 0
-        self._is_stopping = self._was_announced = False
-        self._start_at_s = 0.0
+        self._is_stopping = self._has_printed_ready = False
+        self._next_restart_at_s = 0.0
         self._exit_code = 0
         self._failure: CommandFailed | None = None
 
@@ -110,19 +110,19 @@ class WorkerSupervisor:
             child.process.terminate()
 
     def _start_missing_children(self) -> None:
-        if self._is_stopping or time.monotonic() < self._start_at_s:
+        if self._is_stopping or time.monotonic() < self._next_restart_at_s:
             return
         for _ in range(self._process_count - len(self._children)):
             ours, theirs = self._context.Pipe()
-            held = WorkerMessages(self._suspects, self._worker_options.concurrency)
+            held = WorkerInFlightMessages(self._crash_suspects, self._worker_options.concurrency)
             child = self._context.Process(
                 target=run_worker_process, args=(self._worker_options, theirs, held)
             )
             child.start()
             theirs.close()
-            self._children.append(_Child(child, ours, held))
+            self._children.append(_WorkerProcess(child, ours, held))
 
-    def _poll_child(self, child: _Child) -> None:
+    def _poll_child(self, child: _WorkerProcess) -> None:
         """Read a worker's status messages, and handle its exit if it has ended.
 
         A worker that crashed or asked to be replaced is replaced. Any other exit stops all workers.
@@ -147,14 +147,14 @@ class WorkerSupervisor:
         why = f"was ended by signal {-code}" if code < 0 else f"exited with code {code}"
         if is_replaced:
             self._print_status(f"note: process {child.process.pid} {why}; starting another")
-            self._start_at_s = time.monotonic() + RESTART_PAUSE_S
+            self._next_restart_at_s = time.monotonic() + RESTART_PAUSE_S
             return
         if self._failure is None:
             self._print_status(f"stopping: process {child.process.pid} {why}")
         self._exit_code = EXIT_FAILED if code < 0 else code
         self._stop()
 
-    def _on_report(self, child: _Child, report: Any) -> None:
+    def _on_report(self, child: _WorkerProcess, report: Any) -> None:
         if report == REPLACE_REPORT:
             child.is_retiring = True
         elif report == EXITING_REPORT:
@@ -164,8 +164,8 @@ class WorkerSupervisor:
         else:
             child.is_ready = True
             ready = sum(each.is_ready for each in self._children)
-            if ready == self._process_count and not self._was_announced:
-                self._was_announced = True
+            if ready == self._process_count and not self._has_printed_ready:
+                self._has_printed_ready = True
                 each = self._worker_options
                 processes = (
                     "1 process" if self._process_count == 1 else f"{self._process_count} processes"

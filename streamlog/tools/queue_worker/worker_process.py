@@ -20,7 +20,7 @@ from pkgutil import resolve_name
 from typing import Any, Final
 
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
-from streamlog.tools.queue_worker.crash_suspects import WorkerMessages
+from streamlog.tools.queue_worker.crash_suspects import WorkerInFlightMessages
 
 READY_REPORT: Final = "ready"
 """The report that a child sends when it has imported the handler."""
@@ -51,7 +51,7 @@ def stop_signals() -> list[signal.Signals]:
 
 
 def run_worker_process(
-    assignment: WorkerProcessOptions, parent: Connection, held_messages: WorkerMessages
+    assignment: WorkerProcessOptions, parent: Connection, held_messages: WorkerInFlightMessages
 ) -> None:
     """Run the user's handler on the queue until a signal arrives or the supervisor process dies.
 
@@ -100,12 +100,15 @@ class _Worker:
     """
 
     def __init__(
-        self, assignment: WorkerProcessOptions, parent: Connection, held_messages: WorkerMessages
+        self,
+        assignment: WorkerProcessOptions,
+        parent: Connection,
+        held_messages: WorkerInFlightMessages,
     ) -> None:
         from streamlog.client.handler_threads import check_handler
 
-        self._assignment = assignment
-        self._parent = parent
+        self._process_options = assignment
+        self._supervisor_pipe = parent
         self._handler = _import_object(assignment.handler)
         if not callable(self._handler):
             kind = type(self._handler).__name__
@@ -118,7 +121,7 @@ class _Worker:
         self._options: dict[str, Any] = {
             "concurrency": assignment.concurrency,
             "time_limit": assignment.time_limit_s,
-            "final": tuple(map(_exception_class, assignment.final_exceptions)),
+            "final": tuple(map(_import_exception_class, assignment.final_exceptions)),
             "run_alone": held_messages.record_arrival,
         }
 
@@ -130,7 +133,7 @@ class _Worker:
         if any(map(inspect.iscoroutinefunction, (handler, type(handler).__call__))):
             asyncio.run(self._run_async())
             return
-        with Queue(name=self._assignment.queue, **self._assignment.connection()) as queue:
+        with Queue(name=self._process_options.queue, **self._process_options.connection()) as queue:
             retire = self._stop_on_signals(queue.stop)
             queue.run(handler, on_stuck=retire, **self._options)
 
@@ -138,13 +141,13 @@ class _Worker:
         from streamlog.client import Queue
 
         loop = asyncio.get_running_loop()
-        connection = self._assignment.connection()
+        connection = self._process_options.connection()
 
         def stop() -> None:
             if not loop.is_closed():
                 loop.call_soon_threadsafe(queue.stop)
 
-        async with Queue(name=self._assignment.queue, **connection) as queue:
+        async with Queue(name=self._process_options.queue, **connection) as queue:
             self._stop_on_signals(stop)
             await queue.run(self._handler, **self._options)
 
@@ -157,7 +160,7 @@ class _Worker:
         pid = os.getpid()
 
         def retire(*_: object) -> None:
-            _report_to_parent(self._parent, REPLACE_REPORT)
+            _report_to_parent(self._supervisor_pipe, REPLACE_REPORT)
             stop()
 
         def on_signal(number: int, frame: object) -> None:
@@ -169,7 +172,7 @@ class _Worker:
 
         for number in stop_signals():
             signal.signal(number, on_signal)
-        _report_to_parent(self._parent, READY_REPORT)
+        _report_to_parent(self._supervisor_pipe, READY_REPORT)
         return retire
 
 
@@ -196,7 +199,7 @@ def _import_object(name: str) -> Any:
         raise CommandFailed(why, EXIT_USAGE) from None
 
 
-def _exception_class(name: str) -> type[Exception]:
+def _import_exception_class(name: str) -> type[Exception]:
     module, _, attribute = name.rpartition(":" if ":" in name else ".")
     if not module and not hasattr(builtins, attribute):
         why = f"no built-in exception is named {name!r}; for your own, give --final MODULE:CLASS"

@@ -13,7 +13,7 @@ from typing import Any, Final
 from streamlog.client import Admin, AuthenticationFailed, ClientError, PermissionDenied
 from streamlog.model.access.entries import USER_PREFIX, AccessEntry, Acl, User
 from streamlog.model.errors import Reason
-from streamlog.tools.declarations import apply_in_stages, find_mismatches, options_of
+from streamlog.tools.declarations import apply_in_stages, declaration_options_of, find_mismatches
 from streamlog.tools.rabbitmq_import.permissions import NO_LOGIN_REMARK, ROUTING_KEYS_REMARK
 from streamlog.tools.rabbitmq_import.plan import RabbitImportPlan, RabbitImportStep
 
@@ -38,7 +38,7 @@ _IDENTITY_FIELDS: Final = {
 }
 
 
-async def compare(admin: Admin, plan: RabbitImportPlan) -> None:
+async def compare_with_cluster(admin: Admin, plan: RabbitImportPlan) -> None:
     """Compare an import plan with the cluster, and mark the steps that are already done or conflict."""
     exchanges = await admin.list_exchanges()
     vhosts = {each.vhost for each in exchanges}
@@ -46,10 +46,12 @@ async def compare(admin: Admin, plan: RabbitImportPlan) -> None:
         vhosts = {each.name for each in await admin.list_virtual_hosts()}
     listed = {
         "virtual host": [{"name": name} for name in vhosts],
-        "exchange": [options_of(each) for each in exchanges],
-        "queue": [options_of(each) for each in await admin.list_messaging_queues()],
+        "exchange": [declaration_options_of(each) for each in exchanges],
+        "queue": [declaration_options_of(each) for each in await admin.list_messaging_queues()],
         "binding": [
-            options_of(e) for e in await admin.list_bindings() if e.source_kind == "exchange"
+            declaration_options_of(e)
+            for e in await admin.list_bindings()
+            if e.source_kind == "exchange"
         ],
     }
     existing = {_identity_key(kind, each): each for kind, found in listed.items() for each in found}
@@ -59,7 +61,7 @@ async def compare(admin: Admin, plan: RabbitImportPlan) -> None:
             step.state = "failed" if step.error else "existing"
     if any(step.entry for step in plan.steps):
         _skip_own_acls(plan, (await admin.who_am_i()).principal)
-        _compare_access(plan, await admin.describe_access())
+        _compare_users_and_acls(plan, await admin.describe_access())
 
 
 def _skip_own_acls(plan: RabbitImportPlan, principal: str) -> None:
@@ -83,7 +85,7 @@ def _skip_own_acls(plan: RabbitImportPlan, principal: str) -> None:
         )
 
 
-def _compare_access(plan: RabbitImportPlan, entries: Sequence[AccessEntry]) -> None:
+def _compare_users_and_acls(plan: RabbitImportPlan, entries: Sequence[AccessEntry]) -> None:
     """Mark the users and ACLs that exist already, and warn about changes to existing users."""
     keys = {each.key for each in entries}
     users = {USER_PREFIX + each.name: each.name for each in entries if isinstance(each, User)}
@@ -110,7 +112,7 @@ def _describe_conflict(step: RabbitImportStep, known: Mapping[str, Any]) -> str:
     return f"it exists with {', '.join(differences)}" if differences else ""
 
 
-async def carry_out(admin: Admin, plan: RabbitImportPlan) -> None:
+async def apply_import_plan(admin: Admin, plan: RabbitImportPlan) -> None:
     """Create the plan's new objects in the cluster, and record each refusal in its step.
 
     Raises ClientError if the cluster itself fails.

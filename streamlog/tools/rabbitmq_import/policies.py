@@ -53,7 +53,7 @@ class PolicyTranslator:
 
     def __init__(self, definitions: Definitions, plan: RabbitImportPlan, *, applies: bool) -> None:
         self._plan = plan
-        self._applies = applies
+        self._applies_policies = applies
         self._layers = [
             self._compile_policies(definitions[n]) for n in ("policies", "operator_policies")
         ]
@@ -100,8 +100,10 @@ class PolicyTranslator:
         if added := [f"{k}={json.dumps(v)}" for k, v in merged.items() if own.get(k) != v]:
             self._plan.has_policies = True
             subject = f"{label_of(kind, item)}: {' '.join(added)}"
-            self._plan.add_remark(_APPLIED_REMARK if self._applies else _IGNORED_REMARK, subject)
-        return merged if self._applies else own
+            self._plan.add_remark(
+                _APPLIED_REMARK if self._applies_policies else _IGNORED_REMARK, subject
+            )
+        return merged if self._applies_policies else own
 
 
 def _merge_policy(

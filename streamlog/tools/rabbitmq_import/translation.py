@@ -66,7 +66,7 @@ def build_import_plan(
         for item in definitions[f"{kind}s"]:
             if kind == EXCHANGE and item["name"] in names.BUILT_IN_EXCHANGES:
                 continue
-            if not _add_declaration(plan, policies, kind, item):
+            if not _add_queue_or_exchange_step(plan, policies, kind, item):
                 left_out.add((item["vhost"], kind, item["name"]))
             elif (
                 vhosts[item["vhost"]].get("default_queue_type") == "quorum"
@@ -78,11 +78,11 @@ def build_import_plan(
             _add_binding(plan, item, left_out)
     if with_users:
         add_access_steps(definitions, plan)
-    _report_parameters(definitions, plan)
+    _warn_of_skipped_parameters(definitions, plan)
     return plan
 
 
-def _add_declaration(
+def _add_queue_or_exchange_step(
     plan: RabbitImportPlan, policies: PolicyTranslator, kind: str, item: DefinitionItem
 ) -> bool:
     label = label_of(kind, item)
@@ -119,10 +119,10 @@ def _why_left_out(kind: str, item: DefinitionItem) -> str:
         is_generated = item["name"].startswith(names.GENERATED_PREFIX)
         if is_generated or (item["auto_delete"] and not item["durable"]):
             return _TEMPORARY_REMARK
-    return _RESERVED_REMARK if _is_reserved(kind, item["name"]) else ""
+    return _RESERVED_REMARK if _is_reserved_name(kind, item["name"]) else ""
 
 
-def _is_reserved(kind: str, name: str) -> bool:
+def _is_reserved_name(kind: str, name: str) -> bool:
     is_built_in = kind == EXCHANGE and name in names.BUILT_IN_EXCHANGES
     return not name or (name.startswith(names.RESERVED_PREFIXES) and not is_built_in)
 
@@ -139,7 +139,7 @@ def _add_binding(
     ends = (EXCHANGE, source), (kind, destination)
     if kind not in (EXCHANGE, QUEUE):
         plan.add_remark(_UNSUPPORTED_REMARK, f"{label}: destination_type must be queue or exchange")
-    elif any((vhost, *end) in left_out or _is_reserved(*end) for end in ends):
+    elif any((vhost, *end) in left_out or _is_reserved_name(*end) for end in ends):
         plan.add_remark(_UNBOUND_REMARK, label)
     else:
         options = {name: item[name] for name in ("vhost", "source", "destination", "arguments")}
@@ -148,7 +148,7 @@ def _add_binding(
         )
 
 
-def _report_parameters(definitions: Definitions, plan: RabbitImportPlan) -> None:
+def _warn_of_skipped_parameters(definitions: Definitions, plan: RabbitImportPlan) -> None:
     for each in definitions["parameters"]:
         if each["component"] != "operator_policy":
             plan.add_remark(_PARAMETERS_REMARK, label_of(each["component"], each))

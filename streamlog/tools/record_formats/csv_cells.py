@@ -79,12 +79,12 @@ class CsvColumn:
         self.name = name
         self._kind = kind
         self._delimiter = delimiter
-        self._note = note
+        self._notify_user = note
         self._explicit_decimal_mark = decimal_mark
         self._decimal_mark = decimal_mark or ("." if delimiter == "," else None)
         self._has_numbers = False
-        self._first_text = ""
-        self._noted_kinds: set[str] = set()
+        self._first_text_cell = ""
+        self._reported_warning_kinds: set[str] = set()
 
     def infer_decimal_mark(self, cell: str) -> None:
         """Infer the column's decimal mark from the cell, if the cell is unambiguous."""
@@ -93,7 +93,7 @@ class CsvColumn:
                 (m for m in ".," if m in cell and _PLAIN_DECIMAL_BY_MARK[m].fullmatch(cell)), None
             )
 
-    def json_of(self, cell: str) -> str:
+    def cell_to_json(self, cell: str) -> str:
         """Return the JSON text of a cell that is not null. Raises LineUnreadable."""
         if self._kind is ColumnType.STRING:
             return json_string(cell)
@@ -102,15 +102,15 @@ class CsvColumn:
         if cell[0] in _NUMBER_FIRST_CHARACTERS and (number := self._number_json(cell)):
             if not self._has_numbers:
                 self._has_numbers = True
-                self._note_mixed_types()
+                self._warn_if_types_are_mixed()
             return number
         if len(cell) <= len("false") and cell.lower() in _BOOLEANS:
             return cell.lower()
-        if not self._first_text:
-            self._first_text = cell
+        if not self._first_text_cell:
+            self._first_text_cell = cell
             if _NUMBER_WITH_UNIT.fullmatch(cell) and not re.fullmatch("[0-9.]+", cell):
-                self._note_text(cell)
-            self._note_mixed_types()
+                self._warn_stored_as_text(cell)
+            self._warn_if_types_are_mixed()
         return json_string(cell)
 
     def _number_json(self, cell: str) -> str | None:
@@ -127,7 +127,7 @@ class CsvColumn:
         mark = self._decimal_mark or "."
         if _PLAIN_DECIMAL_BY_MARK[mark].fullmatch(cell):
             if "," in cell and self._explicit_decimal_mark is None:
-                self._note_once("comma", f"has decimal commas: {cell} is stored as a number")
+                self._warn_once("comma", f"has decimal commas: {cell} is stored as a number")
             return cell.replace(",", ".")
         if self._explicit_decimal_mark is not None:
             grouped = (
@@ -136,10 +136,10 @@ class CsvColumn:
                 else _GROUPED_NUMBER_BY_MARK[mark].fullmatch(cell)
             )
             return grouped and cell.replace(grouped["separator"], "").replace(",", ".")
-        if "text" not in self._noted_kinds and not _IP_ADDRESS.fullmatch(cell):
+        if "text" not in self._reported_warning_kinds and not _IP_ADDRESS.fullmatch(cell):
             forms = (*_GROUPED_NUMBER_BY_MARK.values(), *_PLAIN_DECIMAL_BY_MARK.values())
             if any(form.fullmatch(cell) for form in forms):
-                self._note_once(
+                self._warn_once(
                     "text",
                     f"has {quote_shortened(cell)}, which is stored as text; with --decimal-mark, decimal"
                     " commas and thousands separators are read as parts of numbers",
@@ -163,21 +163,21 @@ class CsvColumn:
             " --null and --decimal-mark"
         )
 
-    def _note_text(self, cell: str) -> None:
-        self._note_once(
+    def _warn_stored_as_text(self, cell: str) -> None:
+        self._warn_once(
             "text",
             f"has {quote_shortened(cell)}, which is not a plain number and is stored as text",
         )
 
-    def _note_mixed_types(self) -> None:
-        if self._has_numbers and self._first_text:
-            self._note_once(
+    def _warn_if_types_are_mixed(self) -> None:
+        if self._has_numbers and self._first_text_cell:
+            self._warn_once(
                 "text",
-                f"has both numbers and text, such as {quote_shortened(self._first_text)}, so a query reads it"
+                f"has both numbers and text, such as {quote_shortened(self._first_text_cell)}, so a query reads it"
                 " as text; --null names a marker for missing values, and --column-type sets one type",
             )
 
-    def _note_once(self, kind: str, note: str) -> None:
-        if kind not in self._noted_kinds:
-            self._noted_kinds.add(kind)
-            self._note(f"the column {self.name!r} {note}")
+    def _warn_once(self, kind: str, note: str) -> None:
+        if kind not in self._reported_warning_kinds:
+            self._reported_warning_kinds.add(kind)
+            self._notify_user(f"the column {self.name!r} {note}")

@@ -17,7 +17,7 @@ from typing import Final
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.text import format_count
 from streamlog.tools.record_formats.csv_cells import ColumnType, CsvColumn, json_string
-from streamlog.tools.record_formats.csv_rows import RowSplitter, detect_delimiter
+from streamlog.tools.record_formats.csv_rows import CsvRowSplitter, detect_delimiter
 from streamlog.tools.record_formats.input_lines import LINE_BYTES_MAX, InputSplitter
 from streamlog.tools.record_formats.input_text import Utf8Converter
 from streamlog.tools.record_formats.parser import (
@@ -26,7 +26,7 @@ from streamlog.tools.record_formats.parser import (
     quote_names,
     quote_shortened,
 )
-from streamlog.tools.record_formats.record_fields import RecordFields, find_field_name
+from streamlog.tools.record_formats.record_fields import KeyAndTimestampFields, find_field_name
 
 DETECTION_LINES_MIN: Final = 2
 """The lines to wait for before choosing the delimiter: the header and one more."""
@@ -74,29 +74,29 @@ class CsvInput(InputSplitter):
     """
 
     def __init__(
-        self, options: CsvOptions, fields: RecordFields, note: Callable[[str], None]
+        self, options: CsvOptions, fields: KeyAndTimestampFields, note: Callable[[str], None]
     ) -> None:
         """Create a reader that passes remarks for the user to `note`. Raises CommandFailed."""
         self._options = options
         self._fields = fields
-        self._note = note
+        self._notify_user = note
         self._utf8_converter = Utf8Converter(options.encoding)
         self._delimiter = options.delimiter
         self._partial_line = bytearray()
         """The start of a line whose end has not arrived."""
         self._first_lines: list[bytes] = []
         """The first lines of the table, until they show the delimiter."""
-        self._row_splitter: RowSplitter | None = None
+        self._row_splitter: CsvRowSplitter | None = None
         self._item_count = 0
         """The number of items that `feed` has returned."""
         self._header: list[str] = []
         self._columns: list[tuple[str, CsvColumn]] = []
         """Each column, with its name as JSON and a colon. A column without a name has an empty text."""
-        self._named_width = 0
+        self._required_cell_count = 0
         self._field_indexes: dict[str, int] = {}
         """The index of each column that `--key-field` or `--timestamp-field` names."""
-        self._repeats_header = False
-        self._has_totals = False
+        self._has_seen_repeated_header = False
+        self._has_seen_totals_row = False
 
     def feed(self, block: bytes) -> list[bytes]:
         """Add a block of input, and return the rows that it completes. An empty block ends the input.
@@ -118,7 +118,7 @@ class CsvInput(InputSplitter):
             items += rows
             self.error = self.error or self._row_splitter.error
         if not (block or self._columns or self.error):
-            self._note("the input is empty: it has no header and no rows")
+            self._notify_user("the input is empty: it has no header and no rows")
         self._item_count += len(items)
         return items
 
@@ -166,7 +166,7 @@ class CsvInput(InputSplitter):
         head = self._first_lines
         self._first_lines = []
         try:
-            self._row_splitter = RowSplitter(
+            self._row_splitter = CsvRowSplitter(
                 self._delimiter or detect_delimiter(head[:SAMPLE_LINES])
             )
         except LineUnreadable as error:
@@ -209,12 +209,12 @@ class CsvInput(InputSplitter):
         """
         names = [" ".join(name.split()) for name in self._header]
         for index, (number, cells) in enumerate(below[:-1]):
-            is_wider = any(cells[len(names) :]) or not all(names[1 : _used_width(cells)])
+            is_wider = any(cells[len(names) :]) or not all(names[1 : _used_cell_count(cells)])
             agrees = all(len(later) == len(cells) for _, later in below[index:])
             if (
                 is_wider
                 and agrees
-                and all(cells[1 : _used_width(cells)])
+                and all(cells[1 : _used_cell_count(cells)])
                 and not any(map(_NUMBER_OR_DATE.fullmatch, cells))
             ):
                 raise LineUnreadable(
@@ -228,10 +228,12 @@ class CsvInput(InputSplitter):
                 " a header of numbers with --skip-lines 1)"
             )
         if numbers := [name for name in names if _NUMBER_OR_DATE.fullmatch(name)]:
-            self._note(f"the header names a column {quote_shortened(numbers[0])}; {no_header}")
+            self._notify_user(
+                f"the header names a column {quote_shortened(numbers[0])}; {no_header}"
+            )
         if not names[0]:  # pandas and R leave the column of row labels unnamed.
             names[0] = "column_1"
-            self._note("the first column has no name, so it is stored as 'column_1'")
+            self._notify_user("the first column has no name, so it is stored as 'column_1'")
         return names
 
     def _make_columns(self, names: list[str]) -> None:
@@ -250,14 +252,14 @@ class CsvInput(InputSplitter):
         self._field_indexes = {
             name: names.index(find_field_name(name, named)) for name in self._fields.names
         }
-        self._named_width = _used_width(names)
+        self._required_cell_count = _used_cell_count(names)
         for name in names:
             column = CsvColumn(
                 name,
                 types.get(name),
                 delimiter=self._row_splitter.delimiter,
                 decimal_mark=options.decimal_mark,
-                note=self._note,
+                note=self._notify_user,
             )
             self._columns.append((name and f"{json_string(name)}:", column))
 
@@ -273,15 +275,17 @@ class CsvInput(InputSplitter):
         if not any(cells):
             return None
         if cells == self._header:
-            if not self._repeats_header:
-                self._repeats_header = True
-                self._note("a row repeats the header, as in joined files; such rows are not stored")
+            if not self._has_seen_repeated_header:
+                self._has_seen_repeated_header = True
+                self._notify_user(
+                    "a row repeats the header, as in joined files; such rows are not stored"
+                )
             return None
         if len(cells) != len(self._columns):
             self._check_width(cells)
-        if _TOTALS_LABEL.fullmatch(cells[0]) and not self._has_totals:
-            self._has_totals = True
-            self._note(f"a row begins with {cells[0]!r}; it is stored like any other row")
+        if _TOTALS_LABEL.fullmatch(cells[0]) and not self._has_seen_totals_row:
+            self._has_seen_totals_row = True
+            self._notify_user(f"a row begins with {cells[0]!r}; it is stored like any other row")
         members = []
         null = self._options.null
         for index, ((name, column), cell) in enumerate(zip(self._columns, cells, strict=False)):
@@ -298,14 +302,14 @@ class CsvInput(InputSplitter):
                 cells[index] = forced[1]
                 members.append(name + json_string(forced[1]))
             else:
-                members.append(name + column.json_of(cell))
+                members.append(name + column.cell_to_json(cell))
         value = f"{{{','.join(members)}}}".encode()
         return self._fields.record(value, lambda name: cells[self._field_indexes[name]] or None)
 
     def _check_width(self, cells: list[str]) -> None:
         """Raise LineUnreadable if a row has too few cells, or has content beyond the last column."""
         assert self._row_splitter is not None
-        if len(cells) < self._named_width:
+        if len(cells) < self._required_cell_count:
             advice = "the row may be cut off, or be a remark below the table"
         elif any(cells[len(self._columns) :]):
             advice = (
@@ -317,11 +321,11 @@ class CsvInput(InputSplitter):
         names = quote_names([column.name for name, column in self._columns if name])
         raise LineUnreadable(
             f"it has {format_count(len(cells), 'cell')}, but the table has"
-            f" {format_count(self._named_width, 'column')} ({names}); {advice}"
+            f" {format_count(self._required_cell_count, 'column')} ({names}); {advice}"
         )
 
 
-def _used_width(cells: Sequence[str]) -> int:
+def _used_cell_count(cells: Sequence[str]) -> int:
     """Return the number of cells without the empty ones at the end."""
     return max((index + 1 for index, cell in enumerate(cells) if cell), default=0)
 

@@ -18,7 +18,7 @@ DELIMITERS: Final = (",", ";", "\t", "|")
 _QUOTED: Final = re.compile(r'"[^"]*"?')
 
 
-class RowSplitter:
+class CsvRowSplitter:
     """Groups the lines of CSV input into rows, since a quoted cell may contain line breaks.
 
     Invariant: `feed` returns one entry per line. A row's first line gives the whole row, and its
@@ -32,7 +32,7 @@ class RowSplitter:
         """Why the input cannot be read beyond the last returned row, or ""."""
         escaped = re.escape(delimiter)
         # A quote opens a cell only at the cell's start: 5" is an ordinary text.
-        self._closing_quotes = re.compile(
+        self._find_closing_quotes = re.compile(
             rf'(?:^|{escaped}) *"[^"]*(?:""[^"]*)*("?)'.encode()
         ).findall
         self._match_cell = re.compile(
@@ -47,9 +47,9 @@ class RowSplitter:
         items: list[bytes] = []
         for line in lines:
             if self._unclosed_lines:
-                is_open = b"" in self._closing_quotes(b'"' + line)
+                is_open = b"" in self._find_closing_quotes(b'"' + line)
             else:
-                is_open = b'"' in line and b"" in self._closing_quotes(line)
+                is_open = b'"' in line and b"" in self._find_closing_quotes(line)
             if is_open:
                 self._unclosed_lines.append(line)
                 self._unclosed_bytes += len(line)

@@ -54,8 +54,8 @@ class TimestampFieldParser:
         self.field = field
         self._format = form
         self._zone = None if zone is None else _parse_time_zone(zone)
-        self._note = note
-        self._noted: set[str] = set()
+        self._notify_user = note
+        self._reported_assumptions: set[str] = set()
 
     def read(self, text: str) -> int:
         """Parse a field's text as a time, and return Unix milliseconds. Raises LineUnreadable."""
@@ -86,7 +86,7 @@ class TimestampFieldParser:
         if unit is None:
             return None
         if self._format is None and unit != "ms":
-            self._note_once(f"{self.field!r} is read as Unix time in the unit {unit!r}")
+            self._notify_once(f"{self.field!r} is read as Unix time in the unit {unit!r}")
         return int(Decimal(text) * _MS_PER_UNIT[unit])
 
     def _datetime_to_ms(self, moment: datetime, text: str) -> int:
@@ -97,9 +97,9 @@ class TimestampFieldParser:
                     f"its {self.field!r} is {quote_shortened(text)}, which occurs twice or never because the"
                     " clocks change then; add its offset, or give a fixed one, as --time-zone +01:00"
                 )
-            if self._zone is None and not self._noted & {"zone"}:
-                self._noted.add("zone")
-                self._note(
+            if self._zone is None and not self._reported_assumptions & {"zone"}:
+                self._reported_assumptions.add("zone")
+                self._notify_user(
                     f"{self.field!r} has no time zone, so it is read as local time"
                     f" ({first.tzname()}); --time-zone chooses another zone"
                 )
@@ -109,10 +109,10 @@ class TimestampFieldParser:
     def _with_time_zone(self, moment: datetime) -> datetime:
         return moment.astimezone() if self._zone is None else moment.replace(tzinfo=self._zone)
 
-    def _note_once(self, note: str) -> None:
-        if note not in self._noted:
-            self._noted.add(note)
-            self._note(note)
+    def _notify_once(self, note: str) -> None:
+        if note not in self._reported_assumptions:
+            self._reported_assumptions.add(note)
+            self._notify_user(note)
 
 
 def _parse_time_zone(name: str) -> tzinfo | None:

@@ -97,7 +97,7 @@ class LineSplitter(InputSplitter):
                 each newline ends a line, and blank lines are kept.
             raw: Whether to leave the bytes unconverted. It implies that `windows` is False.
         """
-        self._note = note
+        self._notify_user = note
         self._utf8_converter = None if raw else Utf8Converter(encoding)
         self._checks_utf8 = encoding is None and not raw
         self._checks_line_endings = not raw
@@ -152,16 +152,16 @@ class LineSplitter(InputSplitter):
         if self._uses_crlf:
             lines = [line.removesuffix(b"\r") for line in lines]
         if self._checks_line_endings or self._checks_utf8:
-            self._note_suspicious_lines(lines, b"\n".join(lines))
+            self._warn_of_suspicious_lines(lines, b"\n".join(lines))
         return lines
 
-    def _note_suspicious_lines(self, lines: list[bytes], joined: bytes) -> None:
+    def _warn_of_suspicious_lines(self, lines: list[bytes], joined: bytes) -> None:
         """Warn about the first line that keeps a carriage return, and the first that is not UTF-8."""
         if self._checks_line_endings and not self._uses_crlf and b"\r" in joined:
             ends = (index for index, line in enumerate(lines) if line.endswith(b"\r"))
             if (index := next(ends, None)) is not None:
                 self._checks_line_endings = False
-                self._note(
+                self._notify_user(
                     rf"line {self._line_count + index + 1} ends with \r\n, and its \r is stored with it;"
                     r" a format such as -f '%v\r\n', leaves it out, and --raw hides this note"
                 )
@@ -171,7 +171,7 @@ class LineSplitter(InputSplitter):
             except UnicodeDecodeError as error:
                 self._checks_utf8 = False
                 number = self._line_count + joined.count(b"\n", 0, error.start) + 1
-                self._note(
+                self._notify_user(
                     f"line {number} is not UTF-8, and is stored as it is: --encoding windows-1252, or"
                     " the file's real encoding, converts it, and --raw hides this note"
                 )
@@ -189,7 +189,7 @@ class LineSplitter(InputSplitter):
                 end -= 1
         self._pending_blank_lines = lines[end:]
         if final and self._pending_blank_lines:
-            self._note("skipped the trailing blank lines; use --raw to store them")
+            self._notify_user("skipped the trailing blank lines; use --raw to store them")
         return lines[:end]
 
 

@@ -17,19 +17,19 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final, NoReturn
 
-from streamlog.model.json_problems import json_advice
+from streamlog.model.json_problems import hint_for_json_mistake
 from streamlog.tools.record_formats.input_lines import BLOCK_BYTES, InputSplitter, LineSplitter
 from streamlog.tools.record_formats.input_text import Utf8Converter
-from streamlog.tools.record_formats.json_objects import ObjectSplitter
+from streamlog.tools.record_formats.json_objects import JsonObjectSplitter
 from streamlog.tools.record_formats.json_records import (
-    decoded_parts,
-    has_position,
-    lookalike_fields,
+    has_record_position,
     record_of_json,
+    schema_decoded_parts,
     unknown_fields,
+    user_fields_named_like_metadata,
 )
 from streamlog.tools.record_formats.parser import LineUnreadable, ParsedRecord, quote_names
-from streamlog.tools.record_formats.record_fields import RecordFields, find_field_name
+from streamlog.tools.record_formats.record_fields import KeyAndTimestampFields, find_field_name
 
 _LINE_BREAK: Final = re.compile(rb"[\r\n][ \t\r\n]*")
 DROPPED_NAMES_MAX: Final = 100
@@ -48,7 +48,7 @@ def dict_without_duplicates(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     return fields
 
 
-def refuse_constant(name: str) -> NoReturn:
+def refuse_nan_and_infinity(name: str) -> NoReturn:
     raise LineUnreadable(f"it holds {name}, which JSON does not allow; write null or a string")
 
 
@@ -57,7 +57,7 @@ _VALUE_DECODER: Final = json.JSONDecoder(
     object_pairs_hook=dict_without_duplicates,
     parse_int=str,
     parse_float=str,
-    parse_constant=refuse_constant,
+    parse_constant=refuse_nan_and_infinity,
 )
 """The decoder for objects that are stored whole. Numbers stay text, so a key keeps its digits."""
 
@@ -67,7 +67,7 @@ class JsonInput(InputSplitter):
 
     def __init__(
         self,
-        fields: RecordFields,
+        fields: KeyAndTimestampFields,
         note: Callable[[str], None],
         *,
         encoding: str | None = None,
@@ -89,27 +89,29 @@ class JsonInput(InputSplitter):
                 fields are used, even if the object also has the raw bytes in base64.
         """
         self._schema_encoded_parts = encoded
-        self._noted_base64_parts: set[str] = set()
+        self._warned_base64_parts: set[str] = set()
         """The parts whose stored bytes have been preferred to their decoded fields."""
         self._fields = fields
-        self._note = note
-        self._are_records = are_records
-        self._drops_fields = bool(are_records)
+        self._notify_user = note
+        self._objects_are_records = are_records
+        self._may_drop_unknown_fields = bool(are_records)
         self._dropped_fields: set[str] = set()
         self._utf8_converter = Utf8Converter(encoding)
         self._line_splitter = LineSplitter(
-            self._on_line_note, encoding=encoding, windows=True, raw=raw
+            self._on_line_warning, encoding=encoding, windows=True, raw=raw
         )
-        self._object_splitter: ObjectSplitter | None = None
+        self._object_splitter: JsonObjectSplitter | None = None
         self._first_blocks: list[bytes] | None = []
         """The first blocks, until they show the layout."""
         self._first_text = b""
         self._item_count = 0
         """The number of objects that `feed` has returned."""
 
-    def _on_line_note(self, note: str) -> None:
-        if self._are_records:  # A value that is not UTF-8 is refused, and not stored as it is.
-            self._note(note)
+    def _on_line_warning(self, note: str) -> None:
+        if (
+            self._objects_are_records
+        ):  # A value that is not UTF-8 is refused, and not stored as it is.
+            self._notify_user(note)
 
     def feed(self, block: bytes) -> list[bytes]:
         """Add a block of input, and return the text of each JSON object or line that it completes.
@@ -124,7 +126,7 @@ class JsonInput(InputSplitter):
             items = self._line_splitter.feed(block)
         self.error = self._line_splitter.error or self.error
         self._item_count += len(items)
-        if self._are_records is None:
+        if self._objects_are_records is None:
             self._detect_object_kind(items)
         return items
 
@@ -142,7 +144,7 @@ class JsonInput(InputSplitter):
         self._first_text = b""
         continues = first.startswith(b"{") and first.rstrip().endswith((b"{", b"[", b","))
         if first.startswith(b"[") or (continues and newline):
-            self._object_splitter = ObjectSplitter()
+            self._object_splitter = JsonObjectSplitter()
             self.unit = "object"
             return self._split_objects(text, final=not block)
         return [line for each in blocks for line in self._line_splitter.feed(each)]
@@ -174,16 +176,21 @@ class JsonInput(InputSplitter):
                     _RECORD_DECODER, item.decode(errors="surrogateescape")
                 )
                 has_value = "value" in content or "payload" in content
-                foreign, lookalikes = unknown_fields(content), lookalike_fields(content)
-                self._drops_fields = has_value and has_position(content)
-                self._are_records = has_value and (self._drops_fields or not foreign + lookalikes)
-                if has_value and not self._are_records:
+                foreign, lookalikes = (
+                    unknown_fields(content),
+                    user_fields_named_like_metadata(content),
+                )
+                self._may_drop_unknown_fields = has_value and has_record_position(content)
+                self._objects_are_records = has_value and (
+                    self._may_drop_unknown_fields or not foreign + lookalikes
+                )
+                if has_value and not self._objects_are_records:
                     why = (
                         f"a record has no field {quote_names(foreign)}"
                         if foreign
                         else f"{quote_names(lookalikes)} would be lost otherwise"
                     )
-                    self._note(
+                    self._notify_user(
                         f"each object is stored whole, because {why};"
                         " -f json-records stores only the value"
                     )
@@ -191,7 +198,7 @@ class JsonInput(InputSplitter):
 
     def parse(self, item: bytes) -> ParsedRecord:
         """Convert the text of one JSON object to a record. Raises LineUnreadable."""
-        if self._are_records:
+        if self._objects_are_records:
             return self._to_record(
                 self._decode_object(_RECORD_DECODER, item.decode(errors="surrogateescape"))
             )
@@ -209,7 +216,7 @@ class JsonInput(InputSplitter):
             content = decoder.decode(text)
         except json.JSONDecodeError as error:
             line = f"line {error.lineno} of the object, " if "\n" in text else ""
-            advice = json_advice(text[error.pos : error.pos + 80])
+            advice = hint_for_json_mistake(text[error.pos : error.pos + 80])
             raise LineUnreadable(
                 f"it is not JSON: {error.msg.removesuffix(' at')} at {line}column {error.colno}"
                 + (advice or "; -f json reads one object per line, or an array of objects")
@@ -224,17 +231,19 @@ class JsonInput(InputSplitter):
         whole = "-f json-values stores each object whole"
         if "value" not in content and "payload" not in content:
             raise LineUnreadable(f'its "value" is missing; {whole}')
-        dropped = unknown_fields(content) + lookalike_fields(content)
-        if dropped and not self._drops_fields:
+        dropped = unknown_fields(content) + user_fields_named_like_metadata(content)
+        if dropped and not self._may_drop_unknown_fields:
             raise LineUnreadable(
                 f"it has {_fields_phrase(dropped)}, which would be lost, because the objects"
                 f" before it were read as records; {whole}"
             )
-        stored = [part for part in decoded_parts(content) if part not in self._schema_encoded_parts]
+        stored = [
+            part for part in schema_decoded_parts(content) if part not in self._schema_encoded_parts
+        ]
         for part in stored:
-            if part not in self._noted_base64_parts:
-                self._noted_base64_parts.add(part)
-                self._note(
+            if part not in self._warned_base64_parts:
+                self._warned_base64_parts.add(part)
+                self._notify_user(
                     f'the bytes of "{part}_base64" are stored, so changes to "{part}" have no effect;'
                     f' --{part}-subject encodes "{part}" instead'
                 )
@@ -243,14 +252,14 @@ class JsonInput(InputSplitter):
         except LineUnreadable as error:
             raise LineUnreadable(f"{error}; {whole}") from None
         if dropped and (new := [name for name in dropped if name not in self._dropped_fields]):
-            self._note_dropped(new, whole)
+            self._warn_of_dropped_fields(new, whole)
         return record
 
-    def _note_dropped(self, names: list[str], advice: str) -> None:
+    def _warn_of_dropped_fields(self, names: list[str], advice: str) -> None:
         if len(self._dropped_fields) < DROPPED_NAMES_MAX:
             self._dropped_fields.update(names)
             verb = "is" if len(names) == 1 else "are"
-            self._note(f"{_fields_phrase(names)} {verb} not stored; {advice}")
+            self._notify_user(f"{_fields_phrase(names)} {verb} not stored; {advice}")
 
 
 def _fields_phrase(names: list[str]) -> str:

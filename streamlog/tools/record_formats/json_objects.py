@@ -12,7 +12,7 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from streamlog.model.json_problems import json_advice
+from streamlog.model.json_problems import hint_for_json_mistake
 from streamlog.tools.record_formats.input_lines import LINE_BYTES_MAX
 
 _SPACE: Final = re.compile(rb"[ \t\r\n]*")
@@ -33,7 +33,7 @@ _EXPECTED_BY_STATE: Final = {
 }
 
 
-class ObjectSplitter:
+class JsonObjectSplitter:
     """Splits a JSON array, or a series of objects, into the text of each object as the input arrives."""
 
     def __init__(self) -> None:
@@ -59,7 +59,7 @@ class ObjectSplitter:
         while (self._depth or self._find_object_start()) and self._find_object_end():
             objects.append(bytes(self._buffer[self._start : self._position]))
             self.lines.append(self.line)
-            self._advance()
+            self._mark_consumed()
         del self._buffer[: self._start]
         self._position -= self._start
         self._start = 0
@@ -72,7 +72,7 @@ class ObjectSplitter:
             self.error = f"the input ends before {missing}; the file may be cut off"
         return objects
 
-    def _advance(self) -> None:
+    def _mark_consumed(self) -> None:
         self.line += self._buffer.count(b"\n", self._start, self._position)
         self._start = self._position
 
@@ -87,14 +87,14 @@ class ObjectSplitter:
         """Advance past the opening brace of the next object. Return False if the buffer has none."""
         while True:
             found = self._skip(_SPACE)
-            self._advance()
+            self._mark_consumed()
             if not found:
                 return False
             if found not in _TRANSITIONS[self._state]:
                 rest = self._buffer[self._position : self._position + 20].decode(errors="ignore")
                 self.error = (
                     f"the input has {rest[:1]!r} where {_EXPECTED_BY_STATE[self._state]} must be"
-                    + json_advice(rest)
+                    + hint_for_json_mistake(rest)
                 )
                 return False
             self._state = _TRANSITIONS[self._state][found]

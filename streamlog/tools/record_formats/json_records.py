@@ -22,18 +22,18 @@ _KCAT_FIELDS: Final = _POSITION_FIELDS | {"ts", "tstype", "broker", "key", "payl
 _HEADER_FIELDS: Final = frozenset({"name", "value", "value_encoding"})
 
 
-def has_position(content: dict[str, Any]) -> bool:
+def has_record_position(content: dict[str, Any]) -> bool:
     """Return whether a JSON object has a topic, a partition and an offset, as consumers print them."""
     numbers = (content.get("partition"), content.get("offset"))
     return isinstance(content.get("topic"), str) and all(type(each) is int for each in numbers)
 
 
-def lookalike_fields(content: dict[str, Any]) -> list[str]:
+def user_fields_named_like_metadata(content: dict[str, Any]) -> list[str]:
     """Return the fields of a JSON object that are named like record metadata, but hold user data.
 
     A field such as "topic" counts as user data unless the object has a topic, a partition and an offset.
     """
-    if has_position(content):
+    if has_record_position(content):
         return []
     return sorted(
         content.keys() & _known_fields(content) & (_POSITION_FIELDS | {"broker", "tstype"})
@@ -45,13 +45,13 @@ def _known_fields(content: dict[str, Any]) -> frozenset[str]:
         return _KCAT_FIELDS
     if content.keys() <= _STREAMLOG_FIELDS:
         return _STREAMLOG_FIELDS
-    parts = decoded_parts(content)
+    parts = schema_decoded_parts(content)
     return _STREAMLOG_FIELDS | {
         f"{part}_{ending}" for part in parts for ending in ("schema_id", "base64")
     }
 
 
-def decoded_parts(content: dict[str, Any]) -> list[str]:
+def schema_decoded_parts(content: dict[str, Any]) -> list[str]:
     """Return which of "key" and "value" a JSON record has both decoded by a schema and in base64."""
     return [
         part

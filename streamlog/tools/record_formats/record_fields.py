@@ -10,7 +10,7 @@ from streamlog.tools.record_formats.parser import LineUnreadable, ParsedRecord, 
 
 
 @dataclass(frozen=True, slots=True)
-class RecordFields:
+class KeyAndTimestampFields:
     """The fields of a CSV row or a JSON object that supply its record's key and timestamp.
 
     The user names them with `--key-field` and `--timestamp-field`. Both fields also stay in the value.

@@ -8,7 +8,10 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, Self
 
 from streamlog.client.errors import SchemaMismatch
-from streamlog.tools.record_formats.json_input import dict_without_duplicates, refuse_constant
+from streamlog.tools.record_formats.json_input import (
+    dict_without_duplicates,
+    refuse_nan_and_infinity,
+)
 from streamlog.tools.record_formats.parser import LineUnreadable, ParsedRecord, Parser
 
 if TYPE_CHECKING:
@@ -32,7 +35,7 @@ class _FloatWithText(float):
 _DECODER: Final = json.JSONDecoder(
     object_pairs_hook=dict_without_duplicates,
     parse_float=_FloatWithText,
-    parse_constant=refuse_constant,
+    parse_constant=refuse_nan_and_infinity,
 )
 
 
@@ -48,7 +51,7 @@ def with_schema_encoding(
     `is_table` says that the values come from CSV rows.
     """
     encode_value: Callable[[SchemaSerializer, bytes, str], bytes] = (
-        _encode_csv_row if is_table else encode_text
+        _encode_csv_row if is_table else encode_with_schema
     )
 
     def parse_encoded(line: bytes) -> ParsedRecord | None:
@@ -57,7 +60,7 @@ def with_schema_encoding(
         key = record.key
         value = record.value
         if key_serializer is not None and key is not None:
-            key = encode_text(key_serializer, key, "key")
+            key = encode_with_schema(key_serializer, key, "key")
         if value_serializer is not None and value is not None:
             value = encode_value(value_serializer, value, "value")
         return record._replace(key=key, value=value)
@@ -65,7 +68,7 @@ def with_schema_encoding(
     return parse_encoded
 
 
-def encode_text(serialize: SchemaSerializer, data: bytes, part: str) -> bytes:
+def encode_with_schema(serialize: SchemaSerializer, data: bytes, part: str) -> bytes:
     """Parse a key or value as JSON, and encode it with its schema. Raises LineUnreadable.
 
     If that fails, try the text as a plain string, such as a key without quotes. `part` is "key" or

@@ -9,7 +9,7 @@ from typing import Final, Protocol
 
 from streamlog.client import Admin, ClientError, Consumer, ConsumerRecord, TopicPartition
 from streamlog.client.consume.last_records import BoundedReading
-from streamlog.client.operate.places import bounds_of, offsets_at
+from streamlog.client.operate.places import fetch_partition_bounds, resolve_position_to_offsets
 from streamlog.model.position_specs import (
     PartitionSelection,
     PositionRange,
@@ -49,7 +49,7 @@ class ConsumeRun(ABC):
 
     def __init__(self, consumer: Consumer) -> None:
         self._consumer = consumer
-        self._all_written = True
+        self._are_polled_records_written = True
         """Whether every record that the consumer returned has been written."""
 
     @abstractmethod
@@ -73,14 +73,14 @@ class ConsumeRun(ABC):
             polled = await self._consumer.getmany(max_records=most, timeout_ms=POLL_MS)
             if not polled and sink.is_closed():
                 raise BrokenPipeError
-            self._all_written = False
+            self._are_polled_records_written = False
             for pair, handed_out in polled.items():
                 records = self._records_to_write(pair, handed_out)
                 await sink.prepare(records)
                 sink.write(records)
                 written += len(records)
             sink.flush()
-            self._all_written = True
+            self._are_polled_records_written = True
         return written
 
 
@@ -100,7 +100,7 @@ class RangeConsumeRun(ConsumeRun):
         """
         super().__init__(consumer)
         self._admin = admin
-        self._choices = choices
+        self._partition_selections = choices
         self._bounded_read: BoundedReading | None = None
         """The state of a read that has an end, or None for an unbounded read."""
         self._partitions_checked_at_s = asyncio.get_running_loop().time()
@@ -114,11 +114,13 @@ class RangeConsumeRun(ConsumeRun):
         If a position counts records back from the end, a second consumer from `new_consumer` finds it.
         Raises CommandFailed if a partition or offset does not exist, or ClientError.
         """
-        bounds = await bounds_of(self._admin, await selected_partitions(self._admin, self._choices))
+        bounds = await fetch_partition_bounds(
+            self._admin, await selected_partitions(self._admin, self._partition_selections)
+        )
         check_offset_in_range(wanted.start, bounds)
 
         async def offsets(place: PositionSpec) -> dict[TopicPartition, int]:
-            found = await offsets_at(self._admin, new_consumer, place, bounds)
+            found = await resolve_position_to_offsets(self._admin, new_consumer, place, bounds)
             return {
                 TopicPartition(*pair): clamp_offset(at, bounds[pair]) for pair, at in found.items()
             }
@@ -152,7 +154,7 @@ class RangeConsumeRun(ConsumeRun):
         """Read partitions that were added, from their beginning. Raises ClientError."""
         try:
             # The consumer itself could take up to a minute to notice them.
-            pairs = await selected_partitions(self._admin, self._choices)
+            pairs = await selected_partitions(self._admin, self._partition_selections)
         except ClientError as error:
             if not error.retriable:
                 raise

@@ -25,11 +25,11 @@ class LineDeliveryTracker:
         self.first_failed_line = 0
         """The number of the first line whose record failed, or 0 if none has."""
         self.first_error: ClientError | None = None
-        self.culprit: tuple[int, ClientError] | None = None
+        self.first_invalid_line: tuple[int, ClientError] | None = None
         """The first line that caused a node to refuse a whole batch, with that line's error."""
         self._batch_error: ClientError | None = None
-        self._batch_index = 0
-        self.only_rejections = True
+        self._index_in_failed_batch = 0
+        self.has_only_record_rejections = True
         """Whether all failures so far were rejections of single records, so that others can
         succeed.
         """
@@ -66,9 +66,9 @@ class LineDeliveryTracker:
         if not self.first_failed_line or line < self.first_failed_line:
             self.first_failed_line = line
             self.first_error = error
-        if self.only_rejections and not isinstance(error, RecordRejected):
-            self.only_rejections = False
-            self.stop_now()
+        if self.has_only_record_rejections and not isinstance(error, RecordRejected):
+            self.has_only_record_rejections = False
+            self.stop_reading_input()
         return error
 
     def _error_for_line(self, line: int, error: ClientError) -> ClientError:
@@ -77,10 +77,12 @@ class LineDeliveryTracker:
         Users know line numbers, not indexes in batches. This relies on the producer, which reports a
         batch's records in order, and passes the same error object to each.
         """
-        self._batch_index = self._batch_index + 1 if error is self._batch_error else 0
+        self._index_in_failed_batch = (
+            self._index_in_failed_batch + 1 if error is self._batch_error else 0
+        )
         self._batch_error = error
         index = error.metadata["record_index"]
-        is_culprit = index == str(self._batch_index)
+        is_culprit = index == str(self._index_in_failed_batch)
         which = "this record" if is_culprit else "another record of its batch"
         message = error.message.replace(f"the record at index {index} of the batch", which)
         if error.reason == Reason.INVALID_BATCH.name and (topic := error.metadata.get("topic")):
@@ -89,11 +91,11 @@ class LineDeliveryTracker:
             subject = error.metadata["subject"]  # Encoded input would have had a schema id.
             message += f", or add --{subject.rpartition('-')[2]}-subject {subject}"
         own = RecordRejected(message, reason=error.reason, code=error.code, metadata=error.metadata)
-        if is_culprit and (self.culprit is None or line < self.culprit[0]):
-            self.culprit = line, own
+        if is_culprit and (self.first_invalid_line is None or line < self.first_invalid_line[0]):
+            self.first_invalid_line = line, own
         return own
 
-    def stop_now(self) -> None:
+    def stop_reading_input(self) -> None:
         """Stop reading input, because further records would be lost or are not wanted."""
         stop = self.stop_input
         self.stop_input = None

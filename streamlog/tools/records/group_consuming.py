@@ -33,7 +33,7 @@ class GroupConsumeRun(ConsumeRun):
 
     def __init__(self, consumer: Consumer, note: NoteCallback, *, exit_at_end: bool) -> None:
         super().__init__(consumer)
-        self._note = note
+        self._notify_user = note
         self._transaction_watch = prepare_bounded_read(consumer) if exit_at_end else None
         """Reports open transactions that delay a bounded read. It is None for an unbounded read."""
         self._end_offsets: dict[TopicPartition, int] = {}
@@ -48,7 +48,7 @@ class GroupConsumeRun(ConsumeRun):
         try:
             return await super().copy_to(sink, count)
         finally:
-            if self._all_written:
+            if self._are_polled_records_written:
                 await self._commit()
 
     async def _commit(self) -> None:
@@ -58,7 +58,9 @@ class GroupConsumeRun(ConsumeRun):
                 await self._consumer.commit()
         except (ClientError, TimeoutError) as error:
             why = f"not within {COMMIT_TIMEOUT_S:.0f} s" if not str(error) else str(error)
-            self._note(f"the last records were not committed, and will be printed again: {why}")
+            self._notify_user(
+                f"the last records were not committed, and will be printed again: {why}"
+            )
 
     async def _is_at_end(self) -> bool:
         """Return whether a run with `exit_at_end` should stop.
@@ -75,14 +77,14 @@ class GroupConsumeRun(ConsumeRun):
                 self._idle_since_s = now_s
             is_over = member.phase == "stable" and now_s - self._idle_since_s >= NOTHING_ASSIGNED_S
             if is_over:
-                self._note(NOTHING_ASSIGNED_NOTE)
+                self._notify_user(NOTHING_ASSIGNED_NOTE)
             return is_over
         self._idle_since_s = None
         new = [pair for pair in member.assigned if pair not in self._end_offsets]
         if new:
             self._end_offsets |= await self._consumer.end_offsets(new)
         behind = [p for p in member.assigned if await self._position(p) < self._end_offsets[p]]
-        await self._transaction_watch.note_unfinished(behind)
+        await self._transaction_watch.warn_if_blocked(behind)
         return not behind
 
     async def _position(self, pair: TopicPartition) -> int:

@@ -39,7 +39,7 @@ class ProduceInterrupted(CommandFailed):
 class ProduceReporter(Protocol):
     """The output of `produce`, which shows the user whether and where records were stored."""
 
-    wants_deliveries: bool
+    needs_record_results: bool
     """Whether `add` should be called. It costs time for every record."""
 
     def add(self, number: int, metadata: RecordMetadata | None, error: ClientError | None) -> None:
@@ -82,16 +82,18 @@ class ProduceRun:
         """
         self._producer = producer
         self._writer = writer
-        self._input = splitter
+        self._input_splitter = splitter
         self._parse = parse
         self._progress = progress
         self._separator = separator
-        self._from_unit, self._from_line = start
+        self._start_option_unit, self._from_line = start
         self._blank_line_numbers: deque[int] = deque(maxlen=BLANK_LINES_KEPT)
         self._pacer = pacer
-        self._report = report
-        self._note = note
-        self._deliveries = LineDeliveryTracker(report.add if report.wants_deliveries else None)
+        self._reporter = report
+        self._notify_user = note
+        self._delivery_tracker = LineDeliveryTracker(
+            report.add if report.needs_record_results else None
+        )
         self._last_line_number = 0
         """The number of the last line that was sent or skipped."""
         self._interrupted = False
@@ -121,20 +123,18 @@ class ProduceRun:
         try:
             await self._send_input(source)
         except LineUnreadable as error:
-            why = (
-                f"{self._input.place(self._last_line_number + 1)} is not a valid record: {error}; "
-            )
+            why = f"{self._input_splitter.place(self._last_line_number + 1)} is not a valid record: {error}; "
         except BrokenPipeError:
             self._interrupted = closed_pipe = True
         await self._wait_for_acknowledgements()
         if self._interrupted:
             code = EXIT_CLOSED_PIPE if closed_pipe else self._exit_code
             raise ProduceInterrupted(f"interrupted: {self.describe_outcome()}", code)
-        self._report.finish(self._progress.size_bytes, self._progress.seconds)
+        self._reporter.finish(self._progress.size_bytes, self._progress.seconds)
         if self._last_line_number < self._from_line - 1 and not why:
-            lines = format_count(self._last_line_number, self._input.unit)
-            why = f"--from-{self._from_unit} {self._from_line}: the input has {lines}; "
-        if why or self._deliveries.failed_count:
+            lines = format_count(self._last_line_number, self._input_splitter.unit)
+            why = f"--from-{self._start_option_unit} {self._from_line}: the input has {lines}; "
+        if why or self._delivery_tracker.failed_count:
             raise CommandFailed(why + self.describe_outcome())
 
     async def _send_input(self, source: AsyncIterator[list[bytes]]) -> None:
@@ -142,23 +142,23 @@ class ProduceRun:
         loop = asyncio.get_running_loop()
         try:
             async with asyncio.timeout(None) as reading:
-                self._deliveries.stop_input = lambda: reading.reschedule(loop.time())
+                self._delivery_tracker.stop_input = lambda: reading.reschedule(loop.time())
                 async for lines in source:
-                    self._check_unit()
+                    self._check_start_option_fits_input()
                     passed = min(max(0, self._from_line - 1 - self._last_line_number), len(lines))
                     self._last_line_number += passed
                     await self._send_paced(lines[passed:] if passed else lines)
-                    self._report.check()
+                    self._reporter.check()
                 self._is_input_finished = True
         except TimeoutError:
             pass
         finally:
-            self._deliveries.stop_input = None
+            self._delivery_tracker.stop_input = None
 
-    def _check_unit(self) -> None:
-        if self._from_line > 1 and self._from_unit != (unit := self._input.unit):
+    def _check_start_option_fits_input(self) -> None:
+        if self._from_line > 1 and self._start_option_unit != (unit := self._input_splitter.unit):
             raise CommandFailed(
-                f"--from-{self._from_unit} does not fit this input, which is counted in {unit}s;"
+                f"--from-{self._start_option_unit} does not fit this input, which is counted in {unit}s;"
                 f" give --from-{unit}; nothing was stored",
                 EXIT_USAGE,
             )
@@ -169,7 +169,7 @@ class ProduceRun:
         if self._interrupted:
             self._stop_waiting.set()
         self._interrupted = True
-        self._deliveries.stop_now()
+        self._delivery_tracker.stop_reading_input()
 
     async def _wait_for_acknowledgements(self) -> None:
         """Wait until the sent records are acknowledged.
@@ -191,7 +191,7 @@ class ProduceRun:
                 )[0]
             )
             if self._interrupted and not done and not notified:
-                self._report.waiting()
+                self._reporter.waiting()
                 notified = True
         if not waits[0].done():
             waits[0].cancel()
@@ -207,31 +207,37 @@ class ProduceRun:
 
         Call this only after the producer has been flushed.
         """
-        sent = self._deliveries
+        sent = self._delivery_tracker
         records = self._progress.records - sent.failed_count
         text = f"{format_count(records, 'record')} {'is' if records == 1 else 'are'} stored"
         if sent.failed_count:
             text = f"{self._describe_failures()}; {text}"
-        next_line = self._last_line_number + 1 if sent.only_rejections else sent.first_failed_line
-        if next_line <= self._from_line or (self._is_input_finished and sent.only_rejections):
+        next_line = (
+            self._last_line_number + 1
+            if sent.has_only_record_rejections
+            else sent.first_failed_line
+        )
+        if next_line <= self._from_line or (
+            self._is_input_finished and sent.has_only_record_rejections
+        ):
             return text
-        text += f"; resume with --from-{self._input.unit} {next_line}"
+        text += f"; resume with --from-{self._input_splitter.unit} {next_line}"
         blanks = sum(number >= next_line for number in self._blank_line_numbers)
         again = (
             0
-            if sent.only_rejections
+            if sent.has_only_record_rejections
             else self._last_line_number + 1 - next_line - blanks - sent.failed_count
         )
         return text + (f", which stores {again} of them again" if again > 0 else "")
 
     def _describe_failures(self) -> str:
         """Describe how many records failed, and name the line that the user should look at."""
-        sent = self._deliveries
-        unit = self._input.unit
+        sent = self._delivery_tracker
+        unit = self._input_splitter.unit
         assert sent.first_error is not None
         text = f"{format_count(sent.failed_count, 'record')} not acknowledged"
-        if sent.culprit is not None and "record_index" in sent.first_error.metadata:
-            line, error = sent.culprit
+        if sent.first_invalid_line is not None and "record_index" in sent.first_error.metadata:
+            line, error = sent.first_invalid_line
             text += f"; {unit} {line}: {error}"
             if sent.failed_count > 1:
                 text += (
@@ -253,18 +259,18 @@ class ProduceRun:
             if self._pacer is not None:
                 await self._pacer.wait_for_turn()
                 upto = sent + 1
-            sent += self._send_while_room(islice(lines, sent, upto))
+            sent += self._send_until_buffer_full(islice(lines, sent, upto))
             if sent < upto:
                 await self._producer.room()
 
-    def _send_while_room(self, lines: Iterator[bytes]) -> int:
+    def _send_until_buffer_full(self, lines: Iterator[bytes]) -> int:
         """Send lines until the producer's buffer is full, and return how many lines were consumed.
 
         Raises LineUnreadable.
         """
         send = self._writer.send_nowait
         parse = self._parse
-        delivery = self._deliveries.callback_for_line
+        delivery = self._delivery_tracker.callback_for_line
         first = self._last_line_number + 1
         number = self._last_line_number
         blank = 0
@@ -284,7 +290,7 @@ class ProduceRun:
                     continue
                 key, value, headers, partition, timestamp_ms = record
                 if key is None and self._separator is not None:
-                    self._note_missing_key(line, number + 1)
+                    self._warn_of_missing_key(line, number + 1)
                 send(
                     value,
                     key,
@@ -305,14 +311,14 @@ class ProduceRun:
             self._progress.size_bytes += size_bytes
         return number + 1 - first
 
-    def _note_missing_key(self, line: bytes, number: int) -> None:
+    def _warn_of_missing_key(self, line: bytes, number: int) -> None:
         """Print a note for the first line that has no key separator, and none for later ones."""
         assert self._separator is not None
         if self._separator in line:
             return  # The line has a separator, and its key is null.
         shown = repr(os.fsdecode(self._separator))[1:-1]
         self._separator = None
-        self._note(
+        self._notify_user(
             f"line {number} has no '{shown}', so its record has no key; -f "
             f"'%k{shown}%v\\n' stops at such lines"
         )

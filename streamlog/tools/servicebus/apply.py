@@ -20,7 +20,7 @@ from streamlog.model.command_failure import CommandFailed
 from streamlog.model.messaging.arguments import serialize_arguments
 from streamlog.model.messaging.entities import is_dead_letter_queue, topic_of_subscription
 from streamlog.model.messaging.names import DEFAULT_VHOST, exchange_resource, stored_name
-from streamlog.tools.declarations import apply_in_stages, find_mismatches, options_of
+from streamlog.tools.declarations import apply_in_stages, declaration_options_of, find_mismatches
 from streamlog.tools.servicebus.config import ServiceBusConfig, refusal_text
 
 _DEAD_LETTER_KIND: Final = "dead-letter queue"
@@ -63,10 +63,10 @@ async def apply(admin: Admin, config: ServiceBusConfig) -> None:
 
     Raises CommandFailed and ClientError.
     """
-    await carry_out(admin, await changes_for(admin, config))
+    await apply_changes(admin, await plan_changes(admin, config))
 
 
-async def changes_for(admin: Admin, config: ServiceBusConfig) -> list[ServiceBusChange]:
+async def plan_changes(admin: Admin, config: ServiceBusConfig) -> list[ServiceBusChange]:
     """Return the changes that make the cluster match a Service Bus configuration, in a safe order.
 
     Raises CommandFailed if any of them is impossible.
@@ -96,16 +96,16 @@ async def changes_for(admin: Admin, config: ServiceBusConfig) -> list[ServiceBus
             problems.append(f"topic {name!r}: the exchange of that name is not a plain fanout")
     if problems := problems or await _missing_permissions(admin, changes):
         raise CommandFailed(refusal_text(problems))
-    return sorted(changes, key=_stage_of)
+    return sorted(changes, key=_order_of_change)
 
 
-async def carry_out(admin: Admin, changes: Sequence[ServiceBusChange]) -> None:
-    """Make the changes that `changes_for` has returned. Raises ClientError."""
-    stages = [list(stage) for _, stage in groupby(changes, _stage_of)]
+async def apply_changes(admin: Admin, changes: Sequence[ServiceBusChange]) -> None:
+    """Make the changes that `plan_changes` has returned. Raises ClientError."""
+    stages = [list(stage) for _, stage in groupby(changes, _order_of_change)]
     await apply_in_stages(stages, partial(_apply_change, admin))
 
 
-def _stage_of(change: ServiceBusChange) -> tuple[bool, int]:
+def _order_of_change(change: ServiceBusChange) -> tuple[bool, int]:
     return change.verb == "remove", _CREATION_ORDER.index(change.kind)
 
 
@@ -181,7 +181,7 @@ def _queue_differences(queue: MessagingQueue, arguments: Mapping[str, Any]) -> I
     if queue.auto_delete or queue.exclusive_to:
         yield "it exists as a temporary queue"
     options = {"arguments": arguments}
-    for name, existing, wanted in find_mismatches("queue", options_of(queue), options):
+    for name, existing, wanted in find_mismatches("queue", declaration_options_of(queue), options):
         old = _property_text(name, existing)
         new = _property_text(name, wanted)
         yield f"{_PROPERTY_BY_ARGUMENT.get(name, name)} is {old} in the cluster, but {new} in the file"

@@ -67,7 +67,7 @@ class ServiceBusConfig:
 
 def parse_config(document: object, *, ignore_unsupported: bool = False) -> ServiceBusConfig:
     """Convert a parsed Config.json to a `ServiceBusConfig`. Raises CommandFailed with all problems."""
-    reader = _Reader()
+    reader = _ConfigReader()
     reader.read(document)
     if reader.config.unsupported and not ignore_unsupported:
         advice = "Remove the unsupported settings, or leave them out with --ignore-unsupported."
@@ -85,7 +85,7 @@ def refusal_text(problems: list[str]) -> str:
     return "\n  ".join(["the file cannot be applied, so nothing was changed:", *lines])
 
 
-class _Reader:
+class _ConfigReader:
     """Builds a `ServiceBusConfig` from the file's JSON value, and collects all of the file's problems."""
 
     def __init__(self) -> None:

@@ -39,13 +39,13 @@ def load_document(file: Path) -> Any:
     """Read and parse a JSON file, or standard input for `-`. Raises CommandFailed."""
     try:
         if is_input := str(file) == "-":
-            return read_document(read_stream(sys.stdin.buffer, bytes_max=FILE_BYTES_MAX))
-        return read_document(read_bytes(file, bytes_max=FILE_BYTES_MAX, pipe=True)[0])
+            return parse_lenient_json(read_stream(sys.stdin.buffer, bytes_max=FILE_BYTES_MAX))
+        return parse_lenient_json(read_bytes(file, bytes_max=FILE_BYTES_MAX, pipe=True)[0])
     except UnusableFile as error:
         raise CommandFailed(f"{'the input' if is_input else file} {error}", EXIT_USAGE) from error
 
 
-def read_document(content: bytes) -> Any:
+def parse_lenient_json(content: bytes) -> Any:
     """Parse JSON that may have comments and trailing commas. Raises UnusableFile."""
     text = decode_text(content)
     for pattern in (_COMMENT, _TRAILING_COMMA):  # Spaces keep the positions of errors right.

@@ -174,9 +174,9 @@ class ClusterPool:
         self._directory = directory
         self._started_count = 0
         self._nodes: dict[StreamlogCluster, LocalCluster] = {}
-        self._reservations: deque[socket.socket] = deque()
+        self._port_reservations: deque[socket.socket] = deque()
         self._reused_cluster: StreamlogCluster | None = None
-        self._reused_fingerprint: object = None
+        self._reused_pids_and_settings: object = None
         """The process and the settings with which the reused cluster was started."""
 
     def empty_cluster(self) -> StreamlogCluster:
@@ -186,7 +186,10 @@ class ClusterPool:
             self._reused_cluster = None
         if self._reused_cluster is None:
             self._reused_cluster = self.new_cluster()
-            self._reused_fingerprint = (self._nodes[self._reused_cluster].pids(), _node_variables())
+            self._reused_pids_and_settings = (
+                self._nodes[self._reused_cluster].pids(),
+                _node_variables(),
+            )
         return self._reused_cluster
 
     def new_cluster(self) -> StreamlogCluster:
@@ -218,13 +221,13 @@ class ClusterPool:
         """End all nodes and delete their data. Their logs stay."""
         for cluster in list(self._nodes):
             self._discard(cluster)
-        while self._reservations:
-            self._reservations.pop().close()
+        while self._port_reservations:
+            self._port_reservations.pop().close()
 
     def _try_to_empty(self, cluster: StreamlogCluster) -> bool:
         """Delete the cluster's data, and return whether it is now as good as a new cluster."""
         node = self._nodes[cluster]
-        if (node.pids(), _node_variables()) != self._reused_fingerprint:
+        if (node.pids(), _node_variables()) != self._reused_pids_and_settings:
             return False
         try:
             deadline = time.monotonic() + DISCONNECT_WAIT_S
@@ -262,9 +265,9 @@ class ClusterPool:
             except OSError:
                 reservation.close()
                 continue
-            self._reservations.append(reservation)
-            if len(self._reservations) > RESERVATIONS_MAX:
-                self._reservations.popleft().close()
+            self._port_reservations.append(reservation)
+            if len(self._port_reservations) > RESERVATIONS_MAX:
+                self._port_reservations.popleft().close()
             return first
 
 

@@ -17,8 +17,8 @@ from consumer_groups.commands import (
     CommitOffsets,
     Join,
     Leave,
+    NonMemberCommit,
     OffsetToCommit,
-    StoreOffsets,
 )
 from consumer_groups.coordinator import queries
 from consumer_groups.coordinator.machine import CoordinatorMachine
@@ -131,7 +131,7 @@ def decisions() -> None:
         everything = tuple(
             OffsetToCommit(p, CommittedOffset(5)) for view in views for p in view.partitions()
         )
-        stored = coordinator.run(StoreOffsets(GroupName("other"), everything, catalog, 1))
+        stored = coordinator.run(NonMemberCommit(GroupName("other"), everything, catalog, 1))
         beat = partial(
             queries.check_heartbeat,
             coordinator.state,
@@ -162,7 +162,7 @@ def snapshots() -> None:
         OffsetToCommit(p, CommittedOffset(5)) for view in views for p in view.partitions()
     )
     for number in range(100):
-        command = StoreOffsets(GroupName(f"g{number}"), everything, catalog, 1)
+        command = NonMemberCommit(GroupName(f"g{number}"), everything, catalog, 1)
         for record in machine.decide(state, command).records:
             state = machine.replay(state, record, 0)
     data = machine.snapshot(state)

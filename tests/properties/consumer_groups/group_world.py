@@ -29,9 +29,9 @@ from consumer_groups.commands import (
     ExpiryCause,
     Join,
     Leave,
+    NonMemberCommit,
     OffsetToCommit,
     ResetOffsets,
-    StoreOffsets,
     TopicsChanged,
 )
 from consumer_groups.coordinator import queries
@@ -413,7 +413,7 @@ class World:
         if not partitions:
             return
         offsets = tuple(OffsetToCommit(p, CommittedOffset(offset)) for p in partitions)
-        command = StoreOffsets(name, offsets, self.catalog, self._tick())
+        command = NonMemberCommit(name, offsets, self.catalog, self._tick())
         ledger = self.ledgers.get(name)
         if ledger is not None and ledger.clients:
             self._refused(command, GroupErrorReason.GROUP_NOT_EMPTY)

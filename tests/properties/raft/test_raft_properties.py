@@ -17,7 +17,7 @@ from replication.raft.effects import AppendProposal, Effect, Send, SendEntries
 from replication.raft.events import EntriesSent, Event, Propose
 from replication.raft.messages import VoteResponse
 from replication.raft.pending_writes import NO_WRITE, PendingWrites
-from replication.raft.quorum import majority_end
+from replication.raft.quorum import end_reached_by_majority
 from replication.raft.replica import RaftReplica
 from replication.types import Membership, Position, WriteSequence
 from tests.properties.raft.raft_fuzz import Life, PropertyViolated
@@ -104,7 +104,7 @@ def _one_majority_for_entries(monkeypatch: pytest.MonkeyPatch) -> None:
         return 2 * count > len(membership.voters)
 
     def newest_end(ends: list[Position], _: list[Position]) -> Position:
-        return majority_end(ends)
+        return end_reached_by_majority(ends)
 
     monkeypatch.setattr(leadership, "joint_majority_end", newest_end)
     monkeypatch.setattr(elections, "has_quorum", newest)

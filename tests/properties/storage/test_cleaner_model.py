@@ -28,7 +28,11 @@ from streamlog.model.settings.topic import TopicConfig
 from streamlog.partitions.kafka_validation import validate_kafka_batch
 from streamlog.protocols.kafka.records.batches import parse_produced_batch
 from streamlog.storage.entry_codec import BatchEntryCodec, cleaning_order_draft
-from streamlog.storage.group.cleaning import CleaningSettings, drop_deleted_files, is_cleaning_due
+from streamlog.storage.group.cleaning import (
+    CleaningSettings,
+    drop_unneeded_history_files,
+    is_cleaning_due,
+)
 from streamlog.storage.history import rewriter
 from streamlog.storage.segments.orders import Erasure
 from streamlog.storage.segments.segment_resources import SegmentSettings
@@ -159,7 +163,9 @@ class Replica:
         await self.log.wait_until_durable()
 
     async def order(self, **changes):
-        order = replace(self.log.records.last_order, position=self.log.end.end, erasure=None)
+        order = replace(
+            self.log.records.last_cleaning_order, position=self.log.end.end, erasure=None
+        )
         await self.append(cleaning_order_draft(self.creation, replace(order, **changes), BASE_MS))
 
     async def clean(self):
@@ -167,14 +173,14 @@ class Replica:
             pass
 
         records, shape = self.log.records, self.shape
-        order = records.last_order
+        order = records.last_cleaning_order
         sizes = CleaningSettings(shape.file_bytes, None, 1, shape.map_bytes, bytes(16))
-        await drop_deleted_files(records, order)
+        await drop_unneeded_history_files(records, order)
         while is_cleaning_due(records, order):
             await (await self.log.begin_cleaning(order, sizes, pace)).run()
-        self.log.release_cleaned()
+        self.log.release_cleaned_segments()
         await self.log.wait_until_durable()
-        await self.log.resume_start_move()
+        await self.log.resume_log_start_move()
 
     async def install(self):
         """Replace the log by a copy of itself, as its leader would send it."""
@@ -193,7 +199,7 @@ class Replica:
 
     async def read(self):
         records, end = self.log.records, self.log.end.end
-        records.check_no_gap()
+        records.check_history_reaches_log()
         found, (offset, _) = {}, records.start(self.log.start.end, end)
         start = offset
         while offset < self.creation.offset_at(end):
@@ -271,7 +277,7 @@ class Program:
 
     @property
     def last(self):
-        return self.replica.log.records.last_order
+        return self.replica.log.records.last_cleaning_order
 
     @property
     def end_offset(self):
@@ -361,7 +367,7 @@ async def recover(disk, shape, model, rng):
     model.check_unfinished(await replica.read())
     again = []
     disk.faults.hook = lambda _: again.append(disk.crash_image(rng))
-    await replica.log.records.history.remove_unlisted()
+    await replica.log.records.history.remove_unlisted_files()
     disk.faults.hook = None
     await replica.clean()
     assert await replica.read() == model.survivors()

@@ -116,7 +116,7 @@ class SegmentLogMachine(RuleBasedStateMachine):
     @precondition(lambda self: not self.truncated)
     @rule()
     def write(self) -> None:
-        self.h.run(self.h.log.write_pending())
+        self.h.run(self.h.log.write_pending_frames())
         assert self.h.log.pending_bytes == 0
         assert self.h.written_end == self.h.model.end
         self.h.check_files()
@@ -149,7 +149,7 @@ class SegmentLogMachine(RuleBasedStateMachine):
                 )
             else:
                 work = asyncio.ensure_future(
-                    log.write_pending() if what == 1 else log.write_and_sync()
+                    log.write_pending_frames() if what == 1 else log.write_and_sync()
                 )
             await asyncio.sleep(0)  # it has begun
             await turns(after)
@@ -203,7 +203,7 @@ class SegmentLogMachine(RuleBasedStateMachine):
         """Closes a stale segment; what it names is a boundary, and everything can still be read."""
         policy = RetentionPolicy(age_ms, size_bytes)
         now_ms = 1_800_000_000_000
-        extents = self.h.run(self.h.log.extents(policy, now_ms))
+        extents = self.h.run(self.h.log.extents_for_retention(policy, now_ms))
         kept_from = first_retained_offset(extents, self.h.model.start, policy, now_ms)
         assert kept_from in self.h.model.boundaries()
         if policy == RetentionPolicy(UNLIMITED, UNLIMITED):

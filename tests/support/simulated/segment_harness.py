@@ -227,7 +227,7 @@ class SegmentHarness:
     @property
     def written_end(self) -> int:
         """Everything below is in the page cache of the files."""
-        first = self.log.tail.first_unwritten
+        first = self.log.tail.oldest_unwritten_frame
         return first.base if first is not None else self.log.end.end
 
     async def create(

@@ -9,9 +9,9 @@ from consumer_groups.commands import (
     ExpiryCause,
     Join,
     Leave,
+    NonMemberCommit,
     OffsetToCommit,
     ResetOffsets,
-    StoreOffsets,
     TopicsChanged,
 )
 from consumer_groups.coordinator.state import Group
@@ -160,7 +160,7 @@ class GroupBench:
 
     def store(self, offsets: tuple[OffsetToCommit, ...]) -> None:
         """Without membership."""
-        self.log.execute(StoreOffsets(NAME, offsets, self.catalog, self.now_ms))
+        self.log.execute(NonMemberCommit(NAME, offsets, self.catalog, self.now_ms))
 
     def reset(self, offsets: tuple[OffsetToCommit, ...]) -> MemberNotifications:
         """By an operator."""

@@ -17,8 +17,8 @@ from consumer_groups.commands import (
     ExpiryCause,
     Join,
     Leave,
+    NonMemberCommit,
     ResetOffsets,
-    StoreOffsets,
     TopicsChanged,
 )
 from consumer_groups.coordinator import checks, classic_checks, offsets, queries
@@ -171,7 +171,7 @@ def test_offsets_stay_under_members_and_through_changes_of_protocol(bench):
     )
     for reason, command in (
         ("GROUP_NOT_EMPTY", ResetOffsets(NAME, moved, catalog(), 1)),
-        ("GROUP_NOT_EMPTY", StoreOffsets(NAME, moved, catalog(), 1)),
+        ("GROUP_NOT_EMPTY", NonMemberCommit(NAME, moved, catalog(), 1)),
         ("GROUP_NOT_EMPTY", DeleteGroup(NAME)),
         ("GROUP_SUBSCRIBED", DeleteOffsets(NAME, orders(0))),
         ("INCONSISTENT_GROUP_PROTOCOL", native),

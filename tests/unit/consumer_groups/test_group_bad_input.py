@@ -13,7 +13,7 @@ from consumer_groups.commands import (
     DeleteOffsets,
     Join,
     Leave,
-    StoreOffsets,
+    NonMemberCommit,
 )
 from consumer_groups.coordinator import draft, offsets, topics
 from consumer_groups.errors import GroupError, GroupErrorReason
@@ -77,7 +77,7 @@ BAD = [
         "store under a bad name",
         GroupErrorReason.INVALID_GROUP_NAME,
         "'.'",
-        lambda b: b.log.execute(StoreOffsets(GroupName("."), positions(orders(0)), b.catalog, 1)),
+        lambda b: b.log.execute(NonMemberCommit(GroupName("."), positions(orders(0)), b.catalog, 1)),
     ),
     Bad(
         "member id",

@@ -178,7 +178,7 @@ def test_deadlines_that_came_to_nothing_do_not_pile_up() -> None:
         deadlines.update_group(NAME, bench.group, now_ms + 1)
         deadlines.record_contact(NAME, A, now_ms + 2)
         assert deadlines.take_due_expiries(now_ms + 1_499, WALL_MS) == []
-        assert len(deadlines._heap) <= 2 + HEAP_SLACK
+        assert len(deadlines._deadline_heap) <= 2 + HEAP_SLACK
     assert causes(deadlines.take_due_expiries(298_502 + 1_800_000, WALL_MS)) == [
         (A, ExpiryCause.SESSION)
     ]
@@ -230,4 +230,4 @@ def test_the_same_members_are_named_as_by_looking_at_all(seed: int) -> None:
         now_ms += EXPIRY_RETRY_MS
         again = deadlines.take_due_expiries(now_ms, WALL_MS)
         assert overdue <= {(c.group, c.member_id) for c in (*named, *again)}
-        assert len(deadlines._heap) <= 2 * len(present) + HEAP_SLACK + 1
+        assert len(deadlines._deadline_heap) <= 2 * len(present) + HEAP_SLACK + 1

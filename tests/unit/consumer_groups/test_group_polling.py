@@ -6,7 +6,7 @@ from random import Random
 
 import pytest
 
-from consumer_groups.commands import Poll
+from consumer_groups.commands import PollingHeartbeat
 from consumer_groups.coordinator.codec import decode_snapshot, encode_snapshot
 from consumer_groups.errors import GroupError
 from consumer_groups.types import NO_EPOCH, MemberInfo, Subscription
@@ -32,7 +32,7 @@ class Client:
     def request(self):
         info = MemberInfo(self.member_id, self.wanted)
         owned, self.reported = None if self.reported else self.finished, False
-        return Poll(NAME, info, self.wanted, self.bench.catalog, 1, self.epoch, owned)
+        return PollingHeartbeat(NAME, info, self.wanted, self.bench.catalog, 1, self.epoch, owned)
 
     def beat(self):
         try:
@@ -61,7 +61,7 @@ class Client:
 def test_no_partition_has_two_readers_and_all_have_one_in_the_end(seed):
     rng, bench = Random(seed), GroupBench()
     clients = [Client(bench, name).step() for name in "xyz"]
-    late: list[Poll] = []
+    late: list[PollingHeartbeat] = []
 
     def reading():
         native = bench.group.members.get(A)

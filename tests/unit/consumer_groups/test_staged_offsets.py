@@ -9,9 +9,9 @@ from consumer_groups.commands import (
     BatchedCommits,
     ClassicCommit,
     CommitOffsets,
-    EndStaging,
+    NonMemberCommit,
+    ResolveStagedOffsets,
     StageOffsets,
-    StoreOffsets,
 )
 from consumer_groups.coordinator.machine import CoordinatorMachine
 from consumer_groups.coordinator.replay import replay_all
@@ -26,7 +26,7 @@ NOBODY = ClassicCaller(NAME, MemberId(""), generation=Epoch(-1))
 def plain_commits(kind):
     """Return a state, and a function that makes a commit which that state accepts."""
     if kind == "no member":
-        return MACHINE.initial(), lambda offsets: StoreOffsets(NAME, offsets, catalog(), 7)
+        return MACHINE.initial(), lambda offsets: NonMemberCommit(NAME, offsets, catalog(), 7)
     if kind == "classic":
         state = classic_bench().state
         caller = ClassicCaller(NAME, A, InstanceId(""), state.groups[NAME].epoch)
@@ -64,7 +64,7 @@ def test_the_last_offset_that_counts_stays(kind):
                 staged.setdefault(producer, {}).update(dict.fromkeys(partitions, step))
             else:
                 command, ended = (
-                    EndStaging(NAME, producer, 1, draw < 0.9, 7),
+                    ResolveStagedOffsets(NAME, producer, 1, draw < 0.9, 7),
                     staged.pop(producer, {}),
                 )
                 counted = ended if command.commit else {}

@@ -136,7 +136,7 @@ def test_a_clock_that_jumps_is_not_believed_for_a_moment() -> None:
     node.beat(60_000)
     assert abs(node.off()) <= ROUND_TRIP
     assert node.clock.state is ClockState.WRONG
-    assert node.clock.own_ahead_ms == pytest.approx(30 * DAY, abs=ROUND_TRIP)
+    assert node.clock.own_clock_ahead_ms == pytest.approx(30 * DAY, abs=ROUND_TRIP)
     node.machine.ahead = 0
     assert abs(node.off()) <= ROUND_TRIP
     node.beat(DISTRUST_PERIOD_MS - 2 * BEAT)
@@ -223,9 +223,9 @@ def test_slow_answers_tell_less() -> None:
         machine.elapsed += round_trip
         clock.record_peer_clock(NodeId(2), sent, wall + round_trip)  # all of it on the way there
         if offset is None:
-            assert not clock.others_ahead_ms()
+            assert not clock.peer_clocks_ahead_ms()
         else:
-            [told] = [reading.origin_ms for reading in clock._readings.values()]
+            [told] = [reading.origin_ms for reading in clock._peer_clock_readings.values()]
             assert told is not None
             assert told - NOW == pytest.approx(offset, abs=1)
 

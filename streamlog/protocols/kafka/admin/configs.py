@@ -11,13 +11,13 @@ from streamlog.model.settings.kafka_topic import (
     DECLARED_KEY_PREFIX,
     KAFKA_SETTING_NAMES,
     NATIVE_KEY_BY_KAFKA_NAME,
-    declaration_overrides,
-    declared_values,
-    from_kafka,
+    config_to_kafka_settings,
     is_declaration,
-    native_keys_of,
+    kafka_prefixed_overrides,
+    native_keys_for_kafka_setting,
+    overrides_from_kafka_settings,
     split_cleanup_policy,
-    to_kafka,
+    values_set_by_kafka_clients,
 )
 from streamlog.model.settings.node import NODE_SETTINGS, NodeConfig
 from streamlog.model.settings.setting import field_name_of, invalid_value_error
@@ -26,7 +26,7 @@ from streamlog.protocols.kafka.admin.entries import (
     capture_error_in,
     group_by,
     invalid_request_error,
-    single_entry,
+    require_single_entry,
 )
 from streamlog.protocols.kafka.api import KafkaNodeServices, KafkaRequest
 from streamlog.protocols.kafka.messages import alter_configs as whole
@@ -79,7 +79,7 @@ def topic_configs(overrides: Mapping[str, str], replication_factor: int) -> list
     A value that a Kafka client has set is reported as that client wrote it.
     """
     config = TopicConfig.from_stored(overrides)
-    declared = declared_values(overrides.items(), config, replication_factor)
+    declared = values_set_by_kafka_clients(overrides.items(), config, replication_factor)
     native = config.overrides()
     return [
         _config_entry(
@@ -89,11 +89,13 @@ def topic_configs(overrides: Mapping[str, str], replication_factor: int) -> list
             if name in declared or NATIVE_KEY_BY_KAFKA_NAME.get(name, name) in native
             else _SOURCE_DEFAULT,
         )
-        for name, value in sorted((to_kafka(config, replication_factor) | declared).items())
+        for name, value in sorted(
+            (config_to_kafka_settings(config, replication_factor) | declared).items()
+        )
     ]
 
 
-def is_from_older_node(error: StreamlogError) -> bool:
+def is_refusal_by_older_release(error: StreamlogError) -> bool:
     """Return whether a topic change failed because the metadata leader runs an older release.
 
     Such a leader cannot store the original text of Kafka settings (their "declared values"). The caller
@@ -158,7 +160,7 @@ async def alter_configs(
     for (kind, name), entries in group_by(request.body.resources, _resource_key).items():
         results.append(result := whole.AlterConfigsResourceResponse(0, None, kind, name))
         async with capture_error_in(result):
-            named = single_entry(name, entries).configs
+            named = require_single_entry(name, entries).configs
             changes = [incremental.AlterableConfig(each.name, SET, each.value) for each in named]
             rest = sorted({*KAFKA_SETTING_NAMES} - {each.name for each in named})
             changes += [incremental.AlterableConfig(each, DELETE) for each in rest]
@@ -174,7 +176,9 @@ async def incremental_alter_configs(
     for (kind, name), entries in group_by(request.body.resources, _resource_key).items():
         results.append(result := incremental.AlterConfigsResourceResponse(0, None, kind, name))
         async with capture_error_in(result):
-            await _alter_resource(parts, request, kind, name, single_entry(name, entries).configs)
+            await _alter_resource(
+                parts, request, kind, name, require_single_entry(name, entries).configs
+            )
     return incremental.IncrementalAlterConfigsResponse(responses=results)
 
 
@@ -197,10 +201,10 @@ async def _alter_resource(
         return
     topic = find_topic(parts, request.call, name)
     factor = len(topic.partitions[0].replicas)
-    declared = declared_values(topic.overrides, topic.config, factor)
+    declared = values_set_by_kafka_clients(topic.overrides, topic.config, factor)
     policy = declared.get(CLEANUP_POLICY, topic.config.cleanup_policy)
-    values, deleted = _values_and_deletions(changes, policy)
-    native = from_kafka(values, factor)
+    values, deleted = _split_sets_and_deletes(changes, policy)
+    native = overrides_from_kafka_settings(values, factor)
     stored = dict(topic.overrides)
     # A setting of Kafka 3.x shares its native keys with two others, which may be declared themselves.
     kept = {
@@ -208,23 +212,27 @@ async def _alter_resource(
         for each, key in NATIVE_KEY_BY_KAFKA_NAME.items()
         if DECLARED_KEY_PREFIX + each in stored and each not in deleted
     }
-    unset = {key for each in deleted for key in native_keys_of(each)} - kept - native.keys()
+    unset = (
+        {key for each in deleted for key in native_keys_for_kafka_setting(each)}
+        - kept
+        - native.keys()
+    )
     plain = pb.AlterTopicRequest(
         name=name, set=native, unset=sorted(unset), validate_only=request.body.validate_only
     )
     with_declared_values = pb.AlterTopicRequest(
-        set=declaration_overrides(values), unset=[DECLARED_KEY_PREFIX + each for each in deleted]
+        set=kafka_prefixed_overrides(values), unset=[DECLARED_KEY_PREFIX + each for each in deleted]
     )
     with_declared_values.MergeFrom(plain)
     try:
         await request.call_native("AlterTopic", with_declared_values, pb.AlterTopicResponse)
     except StreamlogError as error:
-        if not is_from_older_node(error):
+        if not is_refusal_by_older_release(error):
             raise
         await request.call_native("AlterTopic", plain, pb.AlterTopicResponse)
 
 
-def _values_and_deletions(
+def _split_sets_and_deletes(
     changes: Sequence[incremental.AlterableConfig], policy: str
 ) -> tuple[dict[str, str], list[str]]:
     """Split config changes into the values to set and the names of the settings to delete.
@@ -234,8 +242,8 @@ def _values_and_deletions(
     values = {}
     deleted = []
     for setting, entries in group_by(changes, lambda each: each.name).items():
-        native_keys_of(setting)  # Raises for an unknown name.
-        change = single_entry(setting, entries)
+        native_keys_for_kafka_setting(setting)  # Raises for an unknown name.
+        change = require_single_entry(setting, entries)
         operation = change.config_operation
         if operation == DELETE:
             deleted.append(setting)

@@ -52,10 +52,10 @@ class LeaderElectionHandler:
     """
 
     def __init__(self, parts: KafkaNodeServices, access: Access) -> None:
-        self._parts = parts
+        self._node_services = parts
         self._access = access
-        self._leader_calls = parts.data.leader_calls
-        self._leader_calls.register(_LEADER_METHOD, Empty, self._transfer_leadership)
+        self._partition_leader_rpc = parts.data.leader_calls
+        self._partition_leader_rpc.register(_LEADER_METHOD, Empty, self._transfer_leadership)
 
     async def elect_leaders(
         self, request: KafkaRequest[ElectLeadersRequest]
@@ -72,11 +72,15 @@ class LeaderElectionHandler:
         results: list[tuple[str, PartitionResult]] = []
         due: list[_Election] = []
         for count, (name, number) in enumerate(self._requested_partitions(body), start=1):
-            topic = self._parts.cluster.view.topic(name)
+            topic = self._node_services.cluster.view.topic(name)
             partition = (
-                self._parts.cluster.view.partition(topic.topic_id, number) if topic else None
+                self._node_services.cluster.view.partition(topic.topic_id, number)
+                if topic
+                else None
             )
-            result = PartitionResult(number, *self._initial_result(partition, body.election_type))
+            result = PartitionResult(
+                number, *self._result_before_election(partition, body.election_type)
+            )
             if partition and result.error_code == ErrorCode.REQUEST_TIMED_OUT:
                 due.append((name, partition, result))
             if body.topic_partitions or result.error_code != ErrorCode.ELECTION_NOT_NEEDED:
@@ -93,11 +97,11 @@ class LeaderElectionHandler:
 
     def _requested_partitions(self, body: ElectLeadersRequest) -> dict[tuple[str, int], None]:
         if body.topic_partitions is None:
-            topics = self._parts.cluster.view.topics()
+            topics = self._node_services.cluster.view.topics()
             return {(each.name, p.number): None for each in topics for p in each.partitions}
         return {(each.topic, n): None for each in body.topic_partitions for n in each.partitions}
 
-    def _initial_result(
+    def _result_before_election(
         self, partition: Partition | None, election_type: int
     ) -> tuple[ErrorCode, str]:
         """Return the error code and message that a partition has before any election is run.
@@ -106,7 +110,7 @@ class LeaderElectionHandler:
         """
         if partition is None:
             return ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "the partition does not exist"
-        leader = self._leader_calls.leader_of((partition.topic_id, partition.number))
+        leader = self._partition_leader_rpc.leader_of((partition.topic_id, partition.number))
         if leader == partition.preferred_leader or (leader and election_type == UNCLEAN):
             return ErrorCode.ELECTION_NOT_NEEDED, f"node {leader} leads the partition"
         if election_type == UNCLEAN:
@@ -145,7 +149,7 @@ class LeaderElectionHandler:
         await asyncio.sleep(0)
         try:
             to = partition.topic_id, partition.number
-            await self._leader_calls.call(to, _LEADER_METHOD, Empty(), Empty)
+            await self._partition_leader_rpc.call(to, _LEADER_METHOD, Empty(), Empty)
         except StreamlogError as error:
             with_error(result, error).error_code = ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE
             return
@@ -153,12 +157,12 @@ class LeaderElectionHandler:
         result.error_message = None
         with suppress(TimeoutError):  # The client may describe the partition next.
             async with asyncio.timeout(ELECTION_WAIT_MS / 1_000):
-                while self._leader_calls.leader_of(to) != partition.preferred_leader:
+                while self._partition_leader_rpc.leader_of(to) != partition.preferred_leader:
                     await asyncio.sleep(POLL_S)
 
     async def _transfer_leadership(self, replica: Replica, _: Empty) -> Empty:
         """Transfer leadership to the preferred leader. This runs on the current leader."""
-        if not await self._parts.cluster.leadership.elect_preferred_leader(replica.group):
+        if not await self._node_services.cluster.leadership.elect_preferred_leader(replica.group):
             why = "the preferred leader is down, out of service, or has not caught up"
             raise StreamlogError(Reason.LEADER_NOT_AVAILABLE, why)
         return Empty()

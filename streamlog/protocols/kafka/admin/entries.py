@@ -69,7 +69,7 @@ def group_by(entries: Iterable[EntryT], key: Callable[[EntryT], KeyT]) -> dict[K
     return groups
 
 
-def single_entry(name: str, entries: list[EntryT]) -> EntryT:
+def require_single_entry(name: str, entries: list[EntryT]) -> EntryT:
     """Return the request's only entry for a name. Raises INVALID_REQUEST if the name is repeated."""
     if len(entries) > 1:
         raise invalid_request_error(

@@ -56,17 +56,18 @@ def is_electing_first_leaders(
     """
     has_grown = topic.routing_epoch > 1
     return not has_grown and any(
-        _was_never_led(parts, each) and _has_live_majority(parts, each) for each in leaderless
+        _has_never_had_leader(parts, each) and _has_live_majority(parts, each)
+        for each in leaderless
     )
 
 
-def _was_never_led(parts: KafkaNodeServices, partition: Partition) -> bool:
+def _has_never_had_leader(parts: KafkaNodeServices, partition: Partition) -> bool:
     """Return whether a partition is known to have had no leader since its creation.
 
     Leaders are remembered only in memory, so this is False for a partition that was created before this
     node started. A local log with any entry also means False, because every new leader appends one.
     """
-    if not parts.cluster.is_created_since_start(partition):
+    if not parts.cluster.is_partition_new_since_start(partition):
         return False
     replica = parts.raft.groups.get(partition.group_id)
     is_empty = replica is None or replica.log.end.end == 0

@@ -29,10 +29,10 @@ from streamlog.protocols.kafka.admin.leaders import (
     await_elections,
     is_electing_first_leaders,
 )
-from streamlog.protocols.kafka.admin.replicas import adding_nodes, target_and_leaving_nodes
+from streamlog.protocols.kafka.admin.replicas import assigned_and_leaving_nodes, nodes_being_added
 from streamlog.protocols.kafka.api import KafkaNodeServices, KafkaRequest
 from streamlog.protocols.kafka.authorized_operations import authorized_operations
-from streamlog.protocols.kafka.codec import encode_item
+from streamlog.protocols.kafka.codec import encode_array_element
 from streamlog.protocols.kafka.errors import ErrorCode, kafka_error_code
 from streamlog.protocols.kafka.messages.describe_cluster import (
     DescribeClusterBroker,
@@ -108,7 +108,7 @@ async def describe_cluster(
     return answer
 
 
-def listed_topics(view: ClusterView, permit: Permit) -> list[Topic]:
+def topics_visible_to_user(view: ClusterView, permit: Permit) -> list[Topic]:
     """Return the topics that this user sees when a client asks for all topics.
 
     Internal topics are left out, because Kafka clients cannot fetch them, and a consumer's subscription
@@ -155,17 +155,17 @@ class _TopicLookup:
     ) -> None:
         self._request = request
         self._view = parts.cluster.view
-        self._log_limit = log_limit
+        self._log_rate_limiter = log_limit
         self._may_auto_create = parts.settings.current.auto_create_topics
         self._clock = parts.clock
-        self._begun_ms = parts.clock.monotonic_ms()
+        self._request_started_ms = parts.clock.monotonic_ms()
 
     async def find_topics(self) -> list[Topic | MetadataResponseTopic]:
         """Return each requested topic, or in its place a response entry with the topic's error code."""
         body = self._request.body
         permit = self._request.call.permit
         if body.topics is None or not (body.topics or self._request.version):
-            return list(listed_topics(self._view, permit))
+            return list(topics_visible_to_user(self._view, permit))
         wanted = (t.name or "" if t.topic_id == NO_UUID else t.topic_id for t in body.topics)
         found = []
         for count, each in enumerate(dict.fromkeys(wanted), start=1):
@@ -193,26 +193,28 @@ class _TopicLookup:
                         refusal.error_code = ErrorCode.LEADER_NOT_AVAILABLE
                         await self._auto_create_topic(wanted)
                     else:
-                        self._log_not_created(wanted)
+                        self._log_topic_not_created(wanted)
                 topic = self._view.topic(wanted)
         except StreamlogError as error:
             topic, refusal.error_code = None, kafka_error_code(error)
         return topic or refusal
 
-    def _log_not_created(self, name: str) -> None:
+    def _log_topic_not_created(self, name: str) -> None:
         """Log that a missing topic was not auto-created, with a hint for the operator.
 
         Clients only report an unknown topic, and many of them wait for it forever.
         """
         call = self._request.call
-        if self._log_limit.allows(caller_host(call), name):
+        if self._log_rate_limiter.allows(caller_host(call), name):
             hint = "create the topic, or set auto.create.topics = true on every node"
             _LOG.warning(
                 "kafka_topic_not_created", extra={"topic": name, "peer": call.peer, "hint": hint}
             )
 
     async def _auto_create_topic(self, name: str) -> None:
-        if (left_ms := self._begun_ms + AUTO_CREATE_MS_MAX - self._clock.monotonic_ms()) <= 0:
+        if (
+            left_ms := self._request_started_ms + AUTO_CREATE_MS_MAX - self._clock.monotonic_ms()
+        ) <= 0:
             return
         wanted = pb.CreateTopicRequest(name=name)
         try:
@@ -228,11 +230,11 @@ class PartitionDescriber:
     """Builds the partition entries of Kafka's metadata responses from this node's view of the cluster."""
 
     def __init__(self, parts: KafkaNodeServices, listener: str) -> None:
-        self._parts = parts
+        self._node_services = parts
         self.brokers = list_brokers(parts, listener)
         self._reachable_nodes = {each.node_id for each in self.brokers}
         self._live_nodes = parts.raft.live_nodes()
-        self._entry_count = 0
+        self._visited_partition_count = 0
         self._encoded_partitions: dict[tuple[int, ...], bytes] = {}
 
     async def find_leaders(self, topic: Topic) -> tuple[ErrorCode, list[tuple[Partition, int]]]:
@@ -240,18 +242,18 @@ class PartitionDescriber:
 
         A new topic that is electing its first leaders gets LEADER_NOT_AVAILABLE and no partitions.
         """
-        host = self._parts.raft
-        node_id = self._parts.settings.current.node_id
+        host = self._node_services.raft
+        node_id = self._node_services.settings.current.node_id
         leaders = []
         leaderless = []
         for partition in topic.partitions:
-            await self._yield_if_due()
+            await self._yield_to_event_loop_if_due()
             leader = known_leader(host, node_id, partition.group_id, self._live_nodes)
             if leader is None:
                 leaderless.append(partition)
             leader_id = leader.node_id if leader and leader.node_id in self._reachable_nodes else -1
             leaders.append((partition, leader_id))
-        if is_electing_first_leaders(self._parts, topic, leaderless):
+        if is_electing_first_leaders(self._node_services, topic, leaderless):
             return ErrorCode.LEADER_NOT_AVAILABLE, []
         return ErrorCode.NONE, leaders
 
@@ -259,10 +261,13 @@ class PartitionDescriber:
         self, topic: Topic, request: KafkaRequest[MetadataRequest]
     ) -> MetadataResponseTopic:
         """Return the topic's part of a Metadata answer."""
-        view, (error_code, leaders) = self._parts.cluster.view, await self.find_leaders(topic)
+        view, (error_code, leaders) = (
+            self._node_services.cluster.view,
+            await self.find_leaders(topic),
+        )
         encoded: list[Any] = []
         for partition, leader_id in leaders:
-            await self._yield_if_due()
+            await self._yield_to_event_loop_if_due()
             encoded.append(self._encode_partition(partition, leader_id, request.version))
         uuid = kafka_topic_uuid(view, topic.topic_id)
         answer = MetadataResponseTopic(
@@ -283,13 +288,15 @@ class PartitionDescriber:
         alike = (leader_id, partition.group_id if partition.moving else 0, *nodes)
         if (data := self._encoded_partitions.get(alike)) is None:
             item = self.describe_partition(partition, leader_id)
-            data = self._encoded_partitions[alike] = encode_item(item, MetadataResponse, version)
+            data = self._encoded_partitions[alike] = encode_array_element(
+                item, MetadataResponse, version
+            )
         return data[:2] + partition.number.to_bytes(4) + data[6:]
 
     def describe_partition(self, partition: Partition, leader_id: int) -> MetadataResponsePartition:
         """Describe a partition. Replicas on live nodes are in sync, unless they are being added."""
-        nodes = target_and_leaving_nodes(partition)
-        adding = adding_nodes(partition)
+        nodes = assigned_and_leaving_nodes(partition)
+        adding = nodes_being_added(partition)
         in_sync = self._live_nodes.difference(adding) | {leader_id} if adding else self._live_nodes
         return MetadataResponsePartition(
             ErrorCode.LEADER_NOT_AVAILABLE if leader_id < 0 else ErrorCode.NONE,
@@ -300,8 +307,8 @@ class PartitionDescriber:
             offline_replicas=[node for node in nodes if node not in self._reachable_nodes],
         )
 
-    async def _yield_if_due(self) -> None:
+    async def _yield_to_event_loop_if_due(self) -> None:
         """Count one partition, and yield to the event loop after every ENTRIES_PER_TURN partitions."""
-        self._entry_count += 1
-        if self._entry_count % ENTRIES_PER_TURN == 0:
+        self._visited_partition_count += 1
+        if self._visited_partition_count % ENTRIES_PER_TURN == 0:
             await asyncio.sleep(0)

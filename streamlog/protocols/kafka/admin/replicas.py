@@ -24,12 +24,12 @@ LOG_DIR: Final = "/data"
 """A placeholder for the data directory, whose path node code does not know."""
 
 
-def target_and_leaving_nodes(partition: Partition) -> list[NodeId]:
+def assigned_and_leaving_nodes(partition: Partition) -> list[NodeId]:
     """Return the nodes assigned to a partition, followed by those that a reassignment is removing."""
     return list({each.node_id: None for each in partition.replicas + partition.leaving})
 
 
-def adding_nodes(partition: Partition) -> list[NodeId]:
+def nodes_being_added(partition: Partition) -> list[NodeId]:
     """Return the nodes that a running reassignment is adding to a partition.
 
     This assumes that they are the most recently assigned nodes, because only the partition's leader knows
@@ -41,7 +41,9 @@ def adding_nodes(partition: Partition) -> list[NodeId]:
     return [node for node, at in zip(partition.node_ids, placed, strict=False) if at == max(placed)]
 
 
-def native_assignment(topic: str, partition: int, nodes: Sequence[int]) -> pb.PartitionAssignment:
+def to_native_assignment(
+    topic: str, partition: int, nodes: Sequence[int]
+) -> pb.PartitionAssignment:
     """Build the gRPC API's `PartitionAssignment`. Raises INVALID_REQUEST for a negative id or number."""
     if (lowest := min([partition, *nodes])) < 0:
         raise invalid_request_error(
@@ -96,9 +98,9 @@ async def list_reassignments(
 
 
 def _describe_reassignment(partition: Partition) -> moves.OngoingPartitionReassignment:
-    nodes = target_and_leaving_nodes(partition)
+    nodes = assigned_and_leaving_nodes(partition)
     return moves.OngoingPartitionReassignment(
-        partition.number, nodes, adding_nodes(partition), nodes[len(partition.replicas) :]
+        partition.number, nodes, nodes_being_added(partition), nodes[len(partition.replicas) :]
     )
 
 
@@ -120,7 +122,7 @@ async def alter_reassignments(
                     raise invalid_request_error(
                         "a move cannot be cancelled: assign the former nodes again"
                     )
-                wanted = native_assignment(topic.name, each.partition_index, each.replicas)
+                wanted = to_native_assignment(topic.name, each.partition_index, each.replicas)
                 if not request.body.allow_replication_factor_change:
                     _check_same_replication_factor(parts, wanted)
                 call = pb.MovePartitionsRequest(assignments=[wanted])

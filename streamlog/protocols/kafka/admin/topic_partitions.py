@@ -13,7 +13,7 @@ from streamlog.model.errors import StreamlogError
 from streamlog.model.internal_topics import is_internal
 from streamlog.protocols.kafka.admin.entries import invalid_request_error
 from streamlog.protocols.kafka.admin.leaders import ELECTION_WAIT_MS, await_elections
-from streamlog.protocols.kafka.admin.metadata import PartitionDescriber, listed_topics
+from streamlog.protocols.kafka.admin.metadata import PartitionDescriber, topics_visible_to_user
 from streamlog.protocols.kafka.api import KafkaNodeServices, KafkaRequest
 from streamlog.protocols.kafka.authorized_operations import authorized_operations
 from streamlog.protocols.kafka.errors import kafka_error_code
@@ -41,7 +41,7 @@ async def describe_topic_partitions(
     body = request.body
     call = request.call
     view = parts.cluster.view
-    names = {each.name for each in body.topics or listed_topics(view, call.permit)}
+    names = {each.name for each in body.topics or topics_visible_to_user(view, call.permit)}
     cursor = body.cursor or Cursor()
     if cursor.partition_index < 0 or (
         body.cursor and body.topics and cursor.topic_name not in names

@@ -8,23 +8,27 @@ from contextlib import suppress
 from typing import Final
 
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.model.settings.kafka_topic import declaration_overrides, from_kafka, is_declaration
-from streamlog.protocols.kafka.admin.configs import is_from_older_node, topic_configs
+from streamlog.model.settings.kafka_topic import (
+    is_declaration,
+    kafka_prefixed_overrides,
+    overrides_from_kafka_settings,
+)
+from streamlog.protocols.kafka.admin.configs import is_refusal_by_older_release, topic_configs
 from streamlog.protocols.kafka.admin.entries import (
     capture_error_in,
     group_by,
     invalid_request_error,
-    single_entry,
+    require_single_entry,
 )
 from streamlog.protocols.kafka.admin.leaders import ELECTION_WAIT_MS, await_elections
-from streamlog.protocols.kafka.admin.replicas import native_assignment
+from streamlog.protocols.kafka.admin.replicas import to_native_assignment
 from streamlog.protocols.kafka.api import KafkaNodeServices, KafkaRequest
 from streamlog.protocols.kafka.errors import ErrorCode, kafka_error_code
 from streamlog.protocols.kafka.messages import create_partitions as grow
 from streamlog.protocols.kafka.messages import create_topics as create
 from streamlog.protocols.kafka.messages import delete_records as trim
 from streamlog.protocols.kafka.messages import delete_topics as delete
-from streamlog.protocols.kafka.records.leaders import find_led_partition, find_topic
+from streamlog.protocols.kafka.records.leaders import find_partition_as_leader, find_topic
 from streamlog.protocols.kafka.topic_ids import NO_UUID, kafka_topic_uuid, topic_by_uuid
 from streamlog.v1 import admin_service_pb2 as pb
 from streamlog.v1.log_service_pb2 import (
@@ -49,13 +53,13 @@ async def create_topics(
     for name, entries in group_by(request.body.topics, lambda each: each.name).items():
         results.append(result := create.CreatableTopicResult(name))
         async with capture_error_in(result):
-            wanted = single_entry(name, entries)
-            call = _native_create_request(parts, wanted)
+            wanted = require_single_entry(name, entries)
+            call = _to_native_create_request(parts, wanted)
             call.validate_only = request.body.validate_only
             async with capture_error_in(result, _code_for_invalid_request(wanted.assignments)):
                 for each in sorted(wanted.assignments, key=lambda each: each.partition_index):
                     call.assignments.append(
-                        native_assignment(name, each.partition_index, each.broker_ids)
+                        to_native_assignment(name, each.partition_index, each.broker_ids)
                     )
                 topic = await _create_topic(request, call)
                 if not call.validate_only:
@@ -67,7 +71,7 @@ async def create_topics(
                     for each in topic_configs(call.config, factor)
                 ]
     changed = [each.name for each in results if not each.error_code]
-    await _await_propagation(parts, changed, request.body.timeout_ms)
+    await _wait_for_leaders_and_metadata(parts, changed, request.body.timeout_ms)
     return create.CreateTopicsResponse(topics=results)
 
 
@@ -82,14 +86,14 @@ async def _create_topic(
     try:
         return (await request.call_native("CreateTopic", call, pb.CreateTopicResponse)).topic
     except StreamlogError as error:
-        if not is_from_older_node(error):
+        if not is_refusal_by_older_release(error):
             raise
     for key in list(filter(is_declaration, call.config)):
         del call.config[key]
     return (await request.call_native("CreateTopic", call, pb.CreateTopicResponse)).topic
 
 
-def _native_create_request(
+def _to_native_create_request(
     parts: KafkaNodeServices, wanted: create.CreatableTopic
 ) -> pb.CreateTopicRequest:
     count = wanted.num_partitions
@@ -115,7 +119,7 @@ def _native_create_request(
         name=wanted.name,
         partition_count=max(count, 0),
         replication_factor=factor,
-        config=from_kafka(values, factor) | declaration_overrides(values),
+        config=overrides_from_kafka_settings(values, factor) | kafka_prefixed_overrides(values),
     )
 
 
@@ -127,18 +131,20 @@ async def create_partitions(
     for name, entries in group_by(request.body.topics, lambda each: each.name).items():
         results.append(result := grow.CreatePartitionsTopicResult(name))
         async with capture_error_in(result, _code_for_invalid_request(entries[0].assignments)):
-            wanted = single_entry(name, entries)
+            wanted = require_single_entry(name, entries)
             topic = find_topic(parts, request.call, name)
             assigned = enumerate(wanted.assignments or (), len(topic.partitions))
             call = pb.AddPartitionsRequest(
                 name=name,
                 partition_count=max(wanted.count, 0),
-                assignments=[native_assignment(name, at, each.broker_ids) for at, each in assigned],
+                assignments=[
+                    to_native_assignment(name, at, each.broker_ids) for at, each in assigned
+                ],
                 validate_only=request.body.validate_only,
             )
             await request.call_native("AddPartitions", call, pb.AddPartitionsResponse)
     changed = [each.name for each in results if not each.error_code]
-    await _await_propagation(parts, changed, request.body.timeout_ms)
+    await _wait_for_leaders_and_metadata(parts, changed, request.body.timeout_ms)
     return grow.CreatePartitionsResponse(results=results)
 
 
@@ -157,7 +163,7 @@ async def delete_topics(
     for (name, uuid), entries in group_by(named, lambda each: (each.name, each.topic_id)).items():
         results.append(result := delete.DeletableTopicResult(name, uuid))
         async with capture_error_in(result):
-            single_entry(name or uuid.hex(), entries)
+            require_single_entry(name or uuid.hex(), entries)
             if bool(name) == (uuid != NO_UUID):
                 raise invalid_request_error("give a topic's name or its id, not both")
             if name:
@@ -173,11 +179,13 @@ async def delete_topics(
                 result.name, result.topic_id = topic.name, kafka_topic_uuid(view, topic.topic_id)
         if uuid != NO_UUID and result.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
             result.error_code = ErrorCode.UNKNOWN_TOPIC_ID
-    await _await_propagation(parts, [each.name or "" for each in results if not each.error_code], 0)
+    await _wait_for_leaders_and_metadata(
+        parts, [each.name or "" for each in results if not each.error_code], 0
+    )
     return delete.DeleteTopicsResponse(responses=results)
 
 
-async def _await_propagation(
+async def _wait_for_leaders_and_metadata(
     parts: KafkaNodeServices, names: Sequence[str], timeout_ms: int
 ) -> None:
     """Wait for a limited time until the changed topics have leaders, and all nodes know of the change.
@@ -207,7 +215,7 @@ async def delete_records(
         number = wanted.partition_index
         call = TrimPartitionsRequest()
         try:
-            partition = find_led_partition(parts, request.call, name, number)
+            partition = find_partition_as_leader(parts, request.call, name, number)
             partition.first_offset()  # Raises while a new leader does not know the end.
             before = partition.data_end if wanted.offset == END_OFFSET else wanted.offset
             if not 0 <= before <= partition.data_end:

@@ -98,7 +98,9 @@ def _to_credential(change: _CredentialChange) -> scram.ScramCredential:
         raise invalid_request_error(
             f"the salted password has {len(salted)} bytes, it must have {size}"
         )
-    credential = scram.credential_from_salted(mechanism, salted, change.salt, change.iterations)
+    credential = scram.credential_from_salted_password(
+        mechanism, salted, change.salt, change.iterations
+    )
     check_entry(User(change.name, (credential,)))  # 0 iterations must not delete.
     return credential
 

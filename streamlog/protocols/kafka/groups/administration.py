@@ -122,7 +122,7 @@ def _to_described_group(group: Group) -> DescribedGroup:
         info = member.info
         embedded = (b"", b"")
         if stable and group.protocol_type:
-            embedded = member.metadata_of(group.assignor), member.assignment
+            embedded = member.metadata_for_protocol(group.assignor), member.assignment
         elif stable:
             embedded = encode_classic_payloads(group, member)
         members.append(

@@ -74,7 +74,7 @@ hides this bug, because its first rebalance takes three seconds.
 _LOG = logging.getLogger(__name__)
 
 
-def classic_caller(
+def build_classic_caller(
     group: str, member: str, instance: str | None, generation: int = 0
 ) -> ClassicCaller:
     """Build the `ClassicCaller` that identifies a group member, from the ids in its request."""
@@ -87,13 +87,13 @@ class ClassicGroupHandler:
     """Handles the requests of members that use Kafka's classic group protocol."""
 
     def __init__(self, parts: KafkaNodeServices) -> None:
-        self._parts = parts
+        self._node_services = parts
         self._call_coordinator = parts.native.group_coordinators.call
-        self._log_limit = LogRateLimiter(lambda: parts.clock.monotonic_ms() / 1_000)
+        self._log_rate_limiter = LogRateLimiter(lambda: parts.clock.monotonic_ms() / 1_000)
 
     async def join(self, request: KafkaRequest[JoinGroupRequest]) -> JoinGroupResponse:
         """Handle JoinGroup. The response waits until all members have joined the rebalance."""
-        state = self._parts.cluster.view.state
+        state = self._node_services.cluster.view.state
         if state is not None and state.cluster_version < VERSION_WITH_KAFKA:
             raise StreamlogError(
                 Reason.UNSUPPORTED_VERSION,
@@ -118,15 +118,15 @@ class ClassicGroupHandler:
             body.protocol_type,
             tuple(each.name for each in body.protocols),
             tuple(each.metadata for each in body.protocols),
-            self._parts.consumer_groups.catalogs.current(),
-            self._parts.clock.wall_ms(),
-            is_new=not body.member_id or waits.take_pending_id(name, info.member_id),
+            self._node_services.consumer_groups.catalogs.current(),
+            self._node_services.clock.wall_ms(),
+            is_new=not body.member_id or waits.take_pending_member_id(name, info.member_id),
             reason=to_printable(body.reason or ""),
             user=request.call.principal.user,
         )
         if request.version >= 4 and not body.member_id and not info.instance_id:
             check_join(coordinator.state, command)
-            waits.add_pending_id(name, info.member_id)
+            waits.add_pending_member_id(name, info.member_id)
             return JoinGroupResponse(0, ErrorCode.MEMBER_ID_REQUIRED, member_id=info.member_id)
         return _join_response(
             *await classic.join(coordinator, command), info.member_id, request.version
@@ -137,7 +137,7 @@ class ClassicGroupHandler:
         call = request.call
         client_id = to_printable(call.client_id)
         instance_id = body.group_instance_id or ""
-        unique = self._parts.random.getrandbits(128)
+        unique = self._node_services.random.getrandbits(128)
         rebalance_ms = body.rebalance_timeout_ms if request.version else body.session_timeout_ms
         return MemberInfo(
             MemberId(body.member_id or f"{instance_id or client_id}-{unique:032x}"),
@@ -156,11 +156,13 @@ class ClassicGroupHandler:
         """
         body = request.body
         check_range("number of assignments", len(body.assignments), 0, MEMBERS_PER_GROUP_MAX)
-        caller = classic_caller(
+        caller = build_classic_caller(
             body.group_id, body.member_id, body.group_instance_id, body.generation_id
         )
         sent = tuple(
-            decode_assignments(body.assignments, self._parts.consumer_groups.catalogs.current())
+            decode_assignments(
+                body.assignments, self._node_services.consumer_groups.catalogs.current()
+            )
         )
         command = ClassicSync(caller, sent, body.protocol_type or "", body.protocol_name or "")
         group = await self._call_coordinator(caller.group, lambda at: classic.sync(at, command))
@@ -170,7 +172,7 @@ class ClassicGroupHandler:
     async def heartbeat(self, request: KafkaRequest[HeartbeatRequest]) -> HeartbeatResponse:
         """Handle Heartbeat, which keeps a member alive. The error code tells it of any rebalance."""
         body = request.body
-        caller = classic_caller(
+        caller = build_classic_caller(
             body.group_id, body.member_id, body.group_instance_id, body.generation_id
         )
         await self._call_coordinator(caller.group, lambda at: classic.heartbeat(at, caller))
@@ -187,17 +189,17 @@ class ClassicGroupHandler:
         )
 
     async def _remove_member(self, name: str, member: MemberIdentity) -> MemberResponse:
-        caller = classic_caller(name, member.member_id, member.group_instance_id)
+        caller = build_classic_caller(name, member.member_id, member.group_instance_id)
         answer = MemberResponse(member.member_id, member.group_instance_id)
 
         async def leave(at: GroupCoordinator) -> None:
             group = at.state.groups.get(caller.group)
-            now_ms = self._parts.clock.wall_ms()
+            now_ms = self._node_services.clock.wall_ms()
             if group is not None and group.members and not group.protocol_type:
                 # Kafka's admin clients remove members of any kind this way.
                 member_id = caller.member_id or group.instances.get(caller.instance_id, NO_MEMBER)
                 await at.execute(Leave(caller.group, member_id, now_ms))
-            elif not at.leader_state().classic_waiters.take_pending_id(
+            elif not at.leader_state().classic_waiters.take_pending_member_id(
                 caller.group, caller.member_id
             ):
                 await at.execute(ClassicLeave(caller, now_ms))
@@ -228,7 +230,7 @@ class ClassicGroupHandler:
         """Return Kafka's code for a member's error, and log the error if a person must act on it."""
         call = request.call
         group = to_printable(request.body.group_id)
-        if error.reason in _LOGGED_REASONS and self._log_limit.allows(
+        if error.reason in _LOGGED_REASONS and self._log_rate_limiter.allows(
             caller_host(call), error.message
         ):
             _LOG.warning(
@@ -259,7 +261,9 @@ def _join_response(
     else:
         answer.members = [
             JoinGroupResponseMember(
-                m.info.member_id, m.info.instance_id or None, m.metadata_of(group.assignor)
+                m.info.member_id,
+                m.info.instance_id or None,
+                m.metadata_for_protocol(group.assignor),
             )
             for m in group.members_in_join_order()
         ]

@@ -1,6 +1,6 @@
 """Serves ConsumerGroupHeartbeat (KIP-848).
 
-It fills in the fields that a heartbeat omits, and runs the result as the coordinator's `Poll` command.
+It fills in the fields that a heartbeat omits, and runs the result as the coordinator's `PollingHeartbeat` command.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from dataclasses import replace
 from itertools import groupby
 from typing import Final
 
-from consumer_groups.commands import Leave, Poll
+from consumer_groups.commands import Leave, PollingHeartbeat
 from consumer_groups.coordinator.draft import require_member
 from consumer_groups.coordinator.state import Member
 from consumer_groups.errors import GroupError
@@ -88,11 +88,11 @@ class ConsumerHeartbeatHandler:
     """Handles the heartbeats of members that use `group.protocol=consumer`."""
 
     def __init__(self, parts: KafkaNodeServices) -> None:
-        self._parts = parts
-        self._log_limit = LogRateLimiter(lambda: parts.clock.monotonic_ms() / 1_000)
-        self._catalog = TopicCatalog.of(0, ())
+        self._node_services = parts
+        self._log_rate_limiter = LogRateLimiter(lambda: parts.clock.monotonic_ms() / 1_000)
+        self._cached_topic_catalog = TopicCatalog.of(0, ())
         self._topics_by_pattern: dict[str, list[str]] = {}
-        """The topic names in `_catalog` that each pattern matches."""
+        """The topic names in `_cached_topic_catalog` that each pattern matches."""
 
     async def handle(self, request: HeartbeatRequest) -> ConsumerGroupHeartbeatResponse:
         """Handle a ConsumerGroupHeartbeat, with which a member joins, stays in or leaves its group.
@@ -100,7 +100,7 @@ class ConsumerHeartbeatHandler:
         The response waits until the group state that it reports is committed.
         """
         body = request.body
-        state = self._parts.cluster.view.state
+        state = self._node_services.cluster.view.state
         if state is not None and state.cluster_version < VERSION_WITH_KAFKA:
             raise StreamlogError(
                 Reason.INVALID_REQUEST,
@@ -112,9 +112,9 @@ class ConsumerHeartbeatHandler:
             )
         _validate_heartbeat(body)
         if request.version == 0 and body.member_epoch == JOIN_EPOCH and not body.member_id:
-            body.member_id = f"{self._parts.random.getrandbits(128):032x}"
+            body.member_id = f"{self._node_services.random.getrandbits(128):032x}"
         work = self._leave_group if body.member_epoch < JOIN_EPOCH else self._join_or_heartbeat
-        return await self._parts.native.group_coordinators.call(
+        return await self._node_services.native.group_coordinators.call(
             body.group_id, lambda at: work(at, request)
         )
 
@@ -127,7 +127,7 @@ class ConsumerHeartbeatHandler:
             code = ErrorCode.UNRELEASED_INSTANCE_ID
         call = request.call
         reason = error.message
-        if code in _LOGGED_CODES and self._log_limit.allows(caller_host(call), reason):
+        if code in _LOGGED_CODES and self._log_rate_limiter.allows(caller_host(call), reason):
             group = to_printable(request.body.group_id)
             _LOG.warning(
                 "kafka_member_refused", extra={"group": group, "peer": call.peer, "reason": reason}
@@ -138,13 +138,15 @@ class ConsumerHeartbeatHandler:
         self, coordinator: GroupCoordinator, request: HeartbeatRequest
     ) -> ConsumerGroupHeartbeatResponse:
         body = request.body
-        now_ms = self._parts.clock.wall_ms()
+        now_ms = self._node_services.clock.wall_ms()
         name = GroupName(body.group_id)
         info = (await _find_member(coordinator, body)).info
         if body.member_epoch == STATIC_LEAVE_EPOCH and info.instance_id:
-            catalog = self._parts.consumer_groups.catalogs.current()
+            catalog = self._node_services.consumer_groups.catalogs.current()
             await coordinator.poll(
-                Poll(name, info, Subscription(), catalog, now_ms, is_leaving_temporarily=True)
+                PollingHeartbeat(
+                    name, info, Subscription(), catalog, now_ms, is_leaving_temporarily=True
+                )
             )
         else:
             await coordinator.execute(Leave(name, info.member_id, now_ms))
@@ -156,7 +158,7 @@ class ConsumerHeartbeatHandler:
         self, coordinator: GroupCoordinator, request: HeartbeatRequest
     ) -> ConsumerGroupHeartbeatResponse:
         body = request.body
-        parts = self._parts
+        parts = self._node_services
         if body.member_epoch == JOIN_EPOCH:
             info = _new_member_info(request)
             poller = Poller()
@@ -188,7 +190,9 @@ class ConsumerHeartbeatHandler:
         now_ms = parts.clock.wall_ms()
         user = request.call.principal.user
         polled = await coordinator.poll(
-            Poll(name, info, wanted, catalog, now_ms, epoch, owned, poller.epoch, user=user)
+            PollingHeartbeat(
+                name, info, wanted, catalog, now_ms, epoch, owned, poller.epoch, user=user
+            )
         )
         is_known = polled.is_reconciled and polled.member_epoch == epoch and owned is None
         return ConsumerGroupHeartbeatResponse(
@@ -216,10 +220,10 @@ class ConsumerHeartbeatHandler:
 
     def _topics_matching(self, text: str, catalog: TopicCatalog) -> list[str]:
         if (
-            not have_same_topics(catalog, self._catalog)
+            not have_same_topics(catalog, self._cached_topic_catalog)
             or len(self._topics_by_pattern) >= CACHED_PATTERNS_MAX
         ):
-            self._catalog = catalog
+            self._cached_topic_catalog = catalog
             self._topics_by_pattern = {}
         if text not in self._topics_by_pattern:
             pattern = compile_pattern(_REGEX_ANCHORS.sub("", text))
@@ -234,12 +238,13 @@ class ConsumerHeartbeatHandler:
         return frozenset(
             TopicPartition(TopicId(topic_id), PartitionNumber(number))
             for each in body.topic_partitions
-            if (topic_id := native_topic_id(self._parts.cluster.view, each.topic_id)) is not None
+            if (topic_id := native_topic_id(self._node_services.cluster.view, each.topic_id))
+            is not None
             for number in each.partitions
         )
 
     def _to_assignment(self, polled: PollResult) -> Assignment:
-        view = self._parts.cluster.view
+        view = self._node_services.cluster.view
         runs = groupby(polled.assigned, lambda p: p.topic_id)
         return Assignment(
             [

@@ -29,15 +29,15 @@ async def find_coordinator(
     if request.version >= 4:
         keys = request.body.coordinator_keys
         return FindCoordinatorResponse(
-            coordinators=[await _find_for_key(parts, request, key) for key in keys]
+            coordinators=[await _find_coordinator_for_key(parts, request, key) for key in keys]
         )
-    one = await _find_for_key(parts, request, request.body.key)
+    one = await _find_coordinator_for_key(parts, request, request.body.key)
     return FindCoordinatorResponse(
         0, one.error_code, one.error_message, one.node_id, one.host, one.port
     )
 
 
-async def _find_for_key(
+async def _find_coordinator_for_key(
     parts: KafkaNodeServices, request: KafkaRequest[FindCoordinatorRequest], key: str
 ) -> Coordinator:
     def nobody(code: ErrorCode, message: str) -> Coordinator:

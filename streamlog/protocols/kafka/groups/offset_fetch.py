@@ -70,7 +70,9 @@ async def _fetch_group_offsets(
     try:
         # This comes first, so the offsets read below include any transaction that has ended by then.
         unstable = (
-            await _unstable_partitions(parts, request, name) if request.body.require_stable else ()
+            await _partitions_with_unstable_offsets(parts, request, name)
+            if request.body.require_stable
+            else ()
         )
         if group.topics is None:
             found = await _offsets_of_all_topics(parts, request, name)
@@ -83,7 +85,7 @@ async def _fetch_group_offsets(
             if known.catalog_version > version:
                 raise StreamlogError(Reason.STALE_CATALOG, "the group knows newer topics")
             _add_negative_offsets(parts, request, known, found, of_all=group.topics is None)
-        _mark_unstable(parts, request, unstable, found, of_all=group.topics is None)
+        _mark_offsets_unstable(parts, request, unstable, found, of_all=group.topics is None)
     except StreamlogError as error:
         parts.counters.count_error("Kafka/OffsetFetch", error.reason.name)
         code = kafka_error_code(error, coordinator=True)
@@ -98,17 +100,17 @@ async def _fetch_group_offsets(
     return OffsetFetchResponseGroup(name, topics, code)
 
 
-async def _unstable_partitions(
+async def _partitions_with_unstable_offsets(
     parts: KafkaNodeServices, request: KafkaRequest[OffsetFetchRequest], name: GroupName
 ) -> list[TopicPartition]:
     """Return the partitions whose offset an open transaction may still change."""
     require_permission(request.call, DESCRIBE_GROUP, name)
     routing = parts.native.group_coordinators
     group = await routing.call(name, lambda at: at.read(lambda state: state.groups.get(name)))
-    return sorted(group.staged_partitions()) if group is not None else []
+    return sorted(group.partitions_in_open_transactions()) if group is not None else []
 
 
-def _mark_unstable(
+def _mark_offsets_unstable(
     parts: KafkaNodeServices,
     request: KafkaRequest[OffsetFetchRequest],
     unstable: Sequence[TopicPartition],
@@ -124,10 +126,10 @@ def _mark_unstable(
             answer = _no_offset_result(number, ErrorCode.UNSTABLE_OFFSET_COMMIT)
             waiting.setdefault(topic.name, {})[number] = answer
     for name, answers in waiting.items():
-        _override_results(found, name, answers, of_all=of_all)
+        _replace_partition_results(found, name, answers, of_all=of_all)
 
 
-def _override_results(
+def _replace_partition_results(
     found: _ResultsByTopic,
     topic: str,
     answers: dict[int, OffsetFetchResponsePartitions],
@@ -165,7 +167,7 @@ def _add_negative_offsets(
             if (offset := each.negative_offset)
         }
         if negative and request.call.permit.allows(topic.name):
-            _override_results(found, topic.name, negative, of_all=of_all)
+            _replace_partition_results(found, topic.name, negative, of_all=of_all)
 
 
 async def _offsets_of_all_topics(

@@ -24,7 +24,7 @@ from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.internal_topics import is_internal
 from streamlog.protocols.kafka.api import KafkaNodeServices, KafkaRequest
 from streamlog.protocols.kafka.errors import ErrorCode, kafka_error_code
-from streamlog.protocols.kafka.groups.classic import classic_caller
+from streamlog.protocols.kafka.groups.classic import build_classic_caller
 from streamlog.protocols.kafka.messages.offset_commit import (
     OffsetCommitRequest,
     OffsetCommitRequestTopic,
@@ -144,7 +144,7 @@ async def _commit_at_coordinator(
     user: str,
 ) -> tuple[ErrorCode, str]:
     """Commit the offsets. Return the error code for the client, and the outcome for the audit log."""
-    caller = classic_caller(
+    caller = build_classic_caller(
         body.group_id, body.member_id, body.group_instance_id, body.generation_id_or_member_epoch
     )
     name, member_id, _, epoch = caller

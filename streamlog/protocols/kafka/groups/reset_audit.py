@@ -33,11 +33,11 @@ class OffsetResetAudit:
     ) -> None:
         self._write_audit_entry = write
         self._clock = clock
-        self._series = ("", "")
+        self._last_group_and_outcome = ("", "")
         """The group and the outcome that the commits of the present series share."""
-        self._commits_in_series = 0
+        self._consecutive_commit_count = 0
         self._last_commit_ms = -math.inf
-        self._offsets: dict[tuple[str, int], int] = {}
+        self._last_committed_offsets: dict[tuple[str, int], int] = {}
 
     def record_commit(self, call: IncomingCall, group: str, offsets: Offsets, outcome: str) -> None:
         """Note a finished offset commit, and write it to the audit log if it may be an offset reset.
@@ -46,15 +46,21 @@ class OffsetResetAudit:
         `outcome` is "OK", the name of an error reason, or "UNKNOWN".
         """
         now_ms = self._clock.monotonic_ms()
-        if self._series != (group, outcome) or now_ms - self._last_commit_ms > SERIES_GAP_MS:
-            self._series = (group, outcome)
-            self._commits_in_series = 0
-            self._offsets = {}
-        goes_back = any(offset < max(0, self._offsets.get(at, 0)) for at, offset in offsets.items())
-        self._commits_in_series = self._commits_in_series + 1
+        if (
+            self._last_group_and_outcome != (group, outcome)
+            or now_ms - self._last_commit_ms > SERIES_GAP_MS
+        ):
+            self._last_group_and_outcome = (group, outcome)
+            self._consecutive_commit_count = 0
+            self._last_committed_offsets = {}
+        goes_back = any(
+            offset < max(0, self._last_committed_offsets.get(at, 0))
+            for at, offset in offsets.items()
+        )
+        self._consecutive_commit_count = self._consecutive_commit_count + 1
         self._last_commit_ms = now_ms
-        self._offsets.update(offsets)
-        if goes_back or self._commits_in_series <= AUDITED_COMMITS_PER_SERIES:
+        self._last_committed_offsets.update(offsets)
+        if goes_back or self._consecutive_commit_count <= AUDITED_COMMITS_PER_SERIES:
             listed = [
                 {"topic": topic, "partition": number, "offset": offset}
                 for (topic, number), offset in offsets.items()

@@ -106,7 +106,7 @@ def convert_to_kafka_batches(
                 break
             begin = position + PREFIX_BYTES
             payload = frames[begin : begin + header.payload_bytes]
-            chunks += kafka_header(header, payload), payload
+            chunks += build_kafka_batch_header(header, payload), payload
             records += header.record_count
         end_offset = header.base_offset + header.last_offset_delta + 1
         position += header.frame_bytes
@@ -114,7 +114,7 @@ def convert_to_kafka_batches(
     return KafkaBatchRun(b"".join(chunks), position, count, end_offset, records, left_out_bytes)
 
 
-def kafka_header(header: BatchHeader, payload: bytes) -> bytes:
+def build_kafka_batch_header(header: BatchHeader, payload: bytes) -> bytes:
     """Build the Kafka record batch header for a stored batch, including the CRC over `payload`."""
     flags = header.format_and_flags
     has_producer = flags & HAS_PRODUCER

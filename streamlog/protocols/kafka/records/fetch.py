@@ -86,7 +86,7 @@ async def fetch(parts: KafkaNodeServices, request: KafkaRequest[FetchRequest]) -
         return FetchResponse(error_code=ErrorCode.FETCH_SESSION_ID_NOT_FOUND)
     poll = _FetchPoll(parts, request)
     await poll.run(min(request.body.max_wait_ms, MAX_WAIT_MS_MAX))
-    if poll.has_dropped_records:
+    if poll.has_discarded_partial_read:
         poll = _FetchPoll(parts, request)
         await poll.run(0)
     return poll.response()
@@ -96,11 +96,11 @@ class _FetchPoll:
     """Runs one Fetch request: it reads the partitions, and waits for `min_bytes` or the timeout."""
 
     def __init__(self, parts: KafkaNodeServices, request: KafkaRequest[FetchRequest]) -> None:
-        self._parts = parts
+        self._node_services = parts
         self._call = request.call
         body = request.body
-        self._rack = body.rack_id
-        self._redirects = request.redirects
+        self._consumer_rack = body.rack_id
+        self._follower_redirects = request.redirects
         self._reads_uncommitted = not body.isolation_level
         self._uses_topic_ids = request.version >= TOPIC_IDS_SINCE_VERSION
         self._topics = [
@@ -109,27 +109,29 @@ class _FetchPoll:
         ]
         self._cursors_to_read = {cursor: None for _, cursors in self._topics for cursor in cursors}
         self._cursor_by_partition: dict[LocalPartition, _PartitionCursor] = {}
-        self._partition_changed = asyncio.Event()
-        self._room_bytes = min(body.max_bytes, RESPONSE_BYTES_MAX)
+        self._partition_changed_event = asyncio.Event()
+        self._remaining_response_bytes = min(body.max_bytes, RESPONSE_BYTES_MAX)
         self._is_over_quota = request.record_bytes_max == 0
         if request.record_bytes_max:
-            self._room_bytes = min(self._room_bytes, request.record_bytes_max)
+            self._remaining_response_bytes = min(
+                self._remaining_response_bytes, request.record_bytes_max
+            )
         self._min_bytes = 0 if self._is_over_quota else body.min_bytes
         """The bytes to wait for. An error, a redirect or a batch that does not fit sets it to 0."""
-        self._size_bytes = self._bytes_since_yield = 0
-        self.has_dropped_records = False
+        self._fetched_bytes = self._bytes_since_yield = 0
+        self.has_discarded_partial_read = False
         """Whether records were counted and then discarded, because they were too few to return."""
 
     async def run(self, wait_ms: int) -> None:
         loop = asyncio.get_running_loop()
         deadline_s = loop.time() + wait_ms / 1_000
         try:
-            if self._rack:
+            if self._consumer_rack:
                 await self._prepare_follower_reads()
             while self._cursors_to_read:
                 due = self._cursors_to_read
                 self._cursors_to_read = {}
-                self._partition_changed.clear()
+                self._partition_changed_event.clear()
                 for count, cursor in enumerate(due, start=1):
                     try:
                         await self._read_partition(cursor)
@@ -138,26 +140,26 @@ class _FetchPoll:
                         self._min_bytes = 0
                     if count % PARTITIONS_PER_TURN == 0:
                         await asyncio.sleep(0)
-                if self._size_bytes >= self._min_bytes or loop.time() >= deadline_s:
+                if self._fetched_bytes >= self._min_bytes or loop.time() >= deadline_s:
                     return
-                self.has_dropped_records = self._size_bytes > 0
+                self.has_discarded_partial_read = self._fetched_bytes > 0
                 for cursor in due:
                     cursor.chunks.clear()
                 with suppress(TimeoutError):
                     async with asyncio.timeout_at(deadline_s):
-                        await self._partition_changed.wait()
+                        await self._partition_changed_event.wait()
         finally:
             for partition in self._cursor_by_partition:
                 partition.unwatch(self._on_partition_changed)
 
     def _on_partition_changed(self, partition: LocalPartition) -> None:
         self._cursors_to_read[self._cursor_by_partition[partition]] = None
-        self._partition_changed.set()
+        self._partition_changed_event.set()
 
     def _topic_name_of(self, topic: FetchTopic) -> str:
         if not self._uses_topic_ids:
             return topic.topic
-        if (found := topic_by_uuid(self._parts.cluster.view, topic.topic_id)) is None:
+        if (found := topic_by_uuid(self._node_services.cluster.view, topic.topic_id)) is None:
             raise StreamlogError(
                 Reason.UNKNOWN_TOPIC, f"no topic has the id {topic.topic_id.hex()}"
             )
@@ -165,21 +167,21 @@ class _FetchPoll:
 
     def _resolve_topic_id(self, cursor: _PartitionCursor) -> int:
         cursor.topic_name = self._topic_name_of(cursor.topic)
-        return find_readable_topic(self._parts, self._call, cursor.topic_name).topic_id
+        return find_readable_topic(self._node_services, self._call, cursor.topic_name).topic_id
 
     async def _prepare_follower_reads(self) -> None:
         """Prepare to serve partitions from this node's follower replicas, for a consumer in its rack.
 
         This waits until each such partition's leader has reported its current high watermark.
         """
-        data = self._parts.data
+        data = self._node_services.data
         confirmations: dict[asyncio.Future[None], None] = {}
         for count, cursor in enumerate(self._cursors_to_read, start=1):
             with suppress(StreamlogError):  # `_read_partition` raises the same error again.
                 partition = data.partitions.find(
                     self._resolve_topic_id(cursor), cursor.request.partition
                 )
-                if followed := data.racks.watch_leader_position(partition, self._rack):
+                if followed := data.racks.watch_leader_position(partition, self._consumer_rack):
                     cursor.follower, confirmed = followed
                     confirmations[confirmed] = None
             if count % PARTITIONS_PER_TURN == 0:
@@ -187,16 +189,20 @@ class _FetchPoll:
         for confirmed in confirmations:
             await asyncio.shield(confirmed)
 
-    def _try_redirect(self, partition: LocalPartition, cursor: _PartitionCursor) -> bool:
+    def _try_redirect_to_rack_replica(
+        self, partition: LocalPartition, cursor: _PartitionCursor
+    ) -> bool:
         """Redirect the consumer to a replica in its rack, and return whether it was redirected.
 
         This happens only if nothing was read yet. The response is then sent without waiting.
         """
-        if not self._rack or cursor.size_bytes or self.has_dropped_records:
+        if not self._consumer_rack or cursor.size_bytes or self.has_discarded_partial_read:
             return False
-        racks = self._parts.data.racks
+        racks = self._node_services.data.racks
         listener = self._call.listener
-        if node := racks.redirect(partition, cursor.offset, self._rack, listener, self._redirects):
+        if node := racks.choose_redirect_node(
+            partition, cursor.offset, self._consumer_rack, listener, self._follower_redirects
+        ):
             cursor.redirect_node_id = node.node_id
             self._min_bytes = 0
         return node is not None
@@ -205,7 +211,7 @@ class _FetchPoll:
         """Read a partition's batches until its end, or until the request's size limits are reached."""
         wanted = cursor.request
         follower = cursor.follower
-        data = self._parts.data
+        data = self._node_services.data
         if (partition := cursor.partition) is None:
             if follower:
                 partition = follower.partition
@@ -226,11 +232,17 @@ class _FetchPoll:
                 partition.has_data_at(Offset(cursor.offset), uncommitted=self._reads_uncommitted)
                 and cursor.offset < partition.data_end
             )
-            if self._try_redirect(partition, cursor) or not has_more or self._is_over_quota:
+            if (
+                self._try_redirect_to_rack_replica(partition, cursor)
+                or not has_more
+                or self._is_over_quota
+            ):
                 return
-            room = min(self._room_bytes, wanted.partition_max_bytes - cursor.size_bytes)
+            room = min(
+                self._remaining_response_bytes, wanted.partition_max_bytes - cursor.size_bytes
+            )
             # Stop once half of the room is used, because reading a batch that does not fit is wasted.
-            is_full = self._size_bytes and room <= cursor.size_bytes
+            is_full = self._fetched_bytes and room <= cursor.size_bytes
             if (
                 not is_full
                 and partition.log.orders
@@ -248,11 +260,13 @@ class _FetchPoll:
 
     def _check_may_serve(self, partition: LocalPartition, cursor: _PartitionCursor) -> None:
         """Raise an error unless this node may still serve the partition, as its leader or a follower."""
-        data = self._parts.data
+        data = self._node_services.data
         follower = cursor.follower
         offset = max(cursor.offset, partition.start)
         if not (
-            data.racks.may_serve(follower, offset, self._rack) if follower else partition.is_leader
+            data.racks.may_serve(follower, offset, self._consumer_rack)
+            if follower
+            else partition.is_leader
         ):
             raise data.partitions.cannot_serve_error(partition)
 
@@ -263,7 +277,7 @@ class _FetchPoll:
 
         So the first returned batch is always in Kafka's format, or is a control entry.
         """
-        data = self._parts.data
+        data = self._node_services.data
         offset = Offset(cursor.offset)
         limit = max(1, min(room, RESPONSE_BYTES_DEFAULT))
         user = self._call.principal.user
@@ -276,7 +290,7 @@ class _FetchPoll:
                     offset
                 ):  # It left the cache during the wait for room.
                     return b""
-                self._parts.counters.disk_fetches += 1
+                self._node_services.counters.disk_fetches += 1
                 stored = await partition.read(offset, limit, uncommitted=self._reads_uncommitted)
             self._bytes_since_yield += len(stored)
             if stored and stored[VERSION_POSITION] == KAFKA_FORMAT_VERSION:
@@ -298,15 +312,15 @@ class _FetchPoll:
         at = 0
         while True:
             run = convert_to_kafka_batches(
-                frames, at, room, takes_first=not self._size_bytes, frames_max=BATCHES_PER_TURN
+                frames, at, room, takes_first=not self._fetched_bytes, frames_max=BATCHES_PER_TURN
             )
             if size_bytes := len(run.batches):
                 cursor.chunks.append(run.batches)
             cursor.record_count += run.records
             cursor.size_bytes += size_bytes
-            self._size_bytes += size_bytes
+            self._fetched_bytes += size_bytes
             # A batch that was left out counts too, to bound the work.
-            self._room_bytes -= size_bytes + run.left_out_bytes
+            self._remaining_response_bytes -= size_bytes + run.left_out_bytes
             if run.frames:
                 cursor.offset = run.end_offset
             if run.frames < BATCHES_PER_TURN:
@@ -316,8 +330,10 @@ class _FetchPoll:
             await asyncio.sleep(0)
 
     def response(self) -> FetchResponse:
-        if self._rack and any(cursor.error for _, cursors in self._topics for cursor in cursors):
-            self._redirects.refusals += 1
+        if self._consumer_rack and any(
+            cursor.error for _, cursors in self._topics for cursor in cursors
+        ):
+            self._follower_redirects.refusals += 1
         return FetchResponse(
             responses=[
                 FetchableTopicResponse(
@@ -335,7 +351,9 @@ class _FetchPoll:
                 answer.aborted_transactions = None if self._reads_uncommitted else ()
             if cursor.error is not None and not cursor.chunks:  # Else the next request gets it.
                 if cursor.follower and isinstance(cursor.error, ReplicationError):
-                    raise self._parts.data.partitions.cannot_serve_error(cursor.follower.partition)
+                    raise self._node_services.data.partitions.cannot_serve_error(
+                        cursor.follower.partition
+                    )
                 raise cursor.error
             assert cursor.partition is not None
             # A native member may have committed an offset behind a control entry.
@@ -344,10 +362,10 @@ class _FetchPoll:
             held_at = cursor.partition.open_transaction_offset
         except (StreamlogError, ReplicationError) as error:
             answer.error_code = consumer_error_code(
-                self._parts, "Kafka/Fetch", error, by_id=self._uses_topic_ids
+                self._node_services, "Kafka/Fetch", error, by_id=self._uses_topic_ids
             )
-            if self._rack and answer.error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER:
-                answer.preferred_read_replica = self._leader_hint(cursor)
+            if self._consumer_rack and answer.error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER:
+                answer.preferred_read_replica = self._preferred_replica_after_error(cursor)
             return answer
         if cursor.follower:
             position = min(cursor.request.fetch_offset, cursor.follower.end)
@@ -361,23 +379,23 @@ class _FetchPoll:
             if not self._reads_uncommitted:
                 cursor.chunks[-1] = replace_empty_last_batch(cursor.chunks[-1])
             answer.records = b"".join(cursor.chunks)
-            counters = self._parts.counters.topic(cursor.partition.topic_id)
+            counters = self._node_services.counters.topic(cursor.partition.topic_id)
             counters.count_fetched(
                 cursor.record_count, cursor.size_bytes, as_follower=bool(cursor.follower)
             )
         return answer
 
-    def _leader_hint(self, cursor: _PartitionCursor) -> int:
+    def _preferred_replica_after_error(self, cursor: _PartitionCursor) -> int:
         """Return the `preferred_read_replica` to send with a NOT_LEADER_OR_FOLLOWER error.
 
         It alternates between the leader's id and -1, because clients disagree. franz-go before 1.22.4
         leaves a follower only if another node is named. librdkafka refreshes its metadata only if no
         node is named.
         """
-        view = self._parts.cluster.view
+        view = self._node_services.cluster.view
         topic = view.topic(cursor.topic_name)
         placed = view.partition(topic.topic_id, cursor.request.partition) if topic else None
-        if placed is None or self._redirects.refusals % 2:
+        if placed is None or self._follower_redirects.refusals % 2:
             return -1
-        known = self._parts.raft.leader_of(placed.group_id)
+        known = self._node_services.raft.leader_of(placed.group_id)
         return known.node_id if known else -1

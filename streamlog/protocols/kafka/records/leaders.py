@@ -44,7 +44,7 @@ def find_readable_topic(parts: KafkaNodeServices, call: IncomingCall, name: str)
     return topic
 
 
-def find_led_partition(
+def find_partition_as_leader(
     parts: KafkaNodeServices, call: IncomingCall, name: str, number: int
 ) -> LocalPartition:
     """Return a partition by topic name and number, if this node leads it.

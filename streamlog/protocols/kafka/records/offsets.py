@@ -17,7 +17,7 @@ from streamlog.protocols.kafka.messages.list_offsets import (
     ListOffsetsResponse,
     ListOffsetsTopicResponse,
 )
-from streamlog.protocols.kafka.records.leaders import consumer_error_code, find_led_partition
+from streamlog.protocols.kafka.records.leaders import consumer_error_code, find_partition_as_leader
 
 LATEST: Final = -1
 EARLIEST: Final = -2
@@ -40,7 +40,7 @@ async def list_offsets(
         name, wanted = query
         found = ListOffsetsPartitionResponse(wanted.partition_index)
         try:
-            partition = find_led_partition(parts, request.call, name, wanted.partition_index)
+            partition = find_partition_as_leader(parts, request.call, name, wanted.partition_index)
             found.offset, found.timestamp = await _find_offset_and_timestamp(
                 partition, wanted.timestamp
             )
@@ -83,7 +83,7 @@ async def _find_offset_and_timestamp(
     if timestamp_ms == MAX_TIMESTAMP:
         return await partition.newest_record() or (NOT_FOUND, NOT_FOUND)
     if timestamp_ms == LATEST_TIERED:
-        end = partition.log.records.last_order.tier_end
+        end = partition.log.records.last_cleaning_order.tier_end
         return end - 1 if end > partition.first_offset() else NOT_FOUND, NOT_FOUND
     if timestamp_ms < 0:
         raise StreamlogError(

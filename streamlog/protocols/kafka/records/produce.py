@@ -76,14 +76,14 @@ SequenceKey = tuple[str, int, int, int, int]
 class _PendingProduceResponse(DeferredResponse):
     """The response to one Produce request. Its partitions' results are filled in as batches commit."""
 
-    __slots__ = ("_acks", "_budget", "_size_bytes", "_user", "pending_batches", "topics")
+    __slots__ = ("_acks", "_memory_budget", "_reserved_bytes", "_user", "pending_batches", "topics")
 
     def __init__(self, body: ProduceRequest, budget: ByteBudget, user: str) -> None:
         super().__init__(body.timeout_ms if body.acks and body.timeout_ms > 0 else math.inf)
         self._acks = body.acks
-        self._budget = budget
+        self._memory_budget = budget
         self._user = user
-        self._size_bytes = 0
+        self._reserved_bytes = 0
         self.topics: list[TopicProduceResponse] = []
         self.pending_batches = 1
         """The number of batches that wait for their commit, plus 1 until the last one is appended."""
@@ -93,14 +93,14 @@ class _PendingProduceResponse(DeferredResponse):
 
         It is released when every batch has committed or failed, even if the request timed out earlier.
         """
-        await self._budget.take(size_bytes, self._user)
-        self._size_bytes = size_bytes
+        await self._memory_budget.take(size_bytes, self._user)
+        self._reserved_bytes = size_bytes
 
     def finish_batch(self) -> None:
         """Count one batch as committed or failed. After the last one, complete the response."""
         self.pending_batches -= 1
         if not self.pending_batches:
-            self._budget.give_back(self._size_bytes, self._user)
+            self._memory_budget.give_back(self._reserved_bytes, self._user)
             self.mark_complete()
 
     def response(self) -> ProduceResponse | None:
@@ -118,8 +118,8 @@ class KafkaProduceHandler:
     """Serves the Produce requests of a node."""
 
     def __init__(self, parts: KafkaNodeServices) -> None:
-        self._parts = parts
-        self._unacknowledged: dict[SequenceKey, BatchResult] = {}
+        self._node_services = parts
+        self._unacknowledged_batch_results: dict[SequenceKey, BatchResult] = {}
         """The results of unacknowledged idempotent batches, by the sequence of the batch to follow."""
 
     async def produce(self, request: KafkaRequest[ProduceRequest]) -> DeferredResponse:
@@ -127,13 +127,13 @@ class KafkaProduceHandler:
 
         Each batch succeeds or fails independently.
         """
-        parts = self._parts
+        parts = self._node_services
         received_ms = parts.clock.monotonic_ms()
         if request.version < PRODUCE_BATCHES_SINCE_VERSION:
             await convert_message_sets(parts, request)
         user = request.call.principal.user
         pending_response = _PendingProduceResponse(request.body, parts.data.produce_budget, user)
-        entries, size_bytes = self._prepare_entries(request, pending_response)
+        entries, size_bytes = self._collect_batches_to_append(request, pending_response)
         if entries:
             await pending_response.reserve_memory(size_bytes)
         try:
@@ -152,7 +152,7 @@ class KafkaProduceHandler:
             pending_response.finish_batch()
         return pending_response
 
-    def _prepare_entries(
+    def _collect_batches_to_append(
         self, request: KafkaRequest[ProduceRequest], pending_response: _PendingProduceResponse
     ) -> tuple[list[BatchEntry], int]:
         """Add a result for each batch to the response, and return the batches to append and their size.
@@ -162,12 +162,12 @@ class KafkaProduceHandler:
         """
         entries: list[BatchEntry] = []
         size_bytes = 0
-        refused_whole = self._request_error(request)
+        refused_whole = self._error_for_whole_request(request)
         for topic in request.body.topic_data:
             name = topic.name
             refusal = refused_whole
             if request.version >= TOPIC_IDS_SINCE_VERSION:
-                if found := topic_by_uuid(self._parts.cluster.view, topic.topic_id):
+                if found := topic_by_uuid(self._node_services.cluster.view, topic.topic_id):
                     name = found.name
                 else:
                     why = f"no topic has the id {topic.topic_id.hex()}"
@@ -184,10 +184,12 @@ class KafkaProduceHandler:
             )
         return entries, size_bytes
 
-    def _request_error(self, request: KafkaRequest[ProduceRequest]) -> tuple[ErrorCode, str] | None:
+    def _error_for_whole_request(
+        self, request: KafkaRequest[ProduceRequest]
+    ) -> tuple[ErrorCode, str] | None:
         """Return the error code and message if the whole request must be refused."""
         acks = request.body.acks
-        state = self._parts.cluster.view.state
+        state = self._node_services.cluster.view.state
         if transactional_id := request.body.transactional_id:
             try:
                 require_permission(request.call, WRITE_TRANSACTIONS, transactional_id)
@@ -208,7 +210,7 @@ class KafkaProduceHandler:
 
         Return the errors, keyed by the batch's position in `entries`, counting from 1.
         """
-        parts = self._parts
+        parts = self._node_services
         refusals = dict[int, Exception]()
         name = request.body.transactional_id or ""
         adds_itself = request.version >= IMPLICIT_ADD_SINCE_VERSION
@@ -250,14 +252,14 @@ class KafkaProduceHandler:
 
         This does not wait for the commit. A callback fills in the batch's result later.
         """
-        parts, call, (name, batch, answer) = self._parts, request.call, entry
+        parts, call, (name, batch, answer) = self._node_services, request.call, entry
         previous_result = following = None
         try:
             topic = find_topic(parts, call, name)
             config = writable_config(topic)
             draft = parse_produced_batch(batch, topic.topic_id, answer.index)
             if draft.has_producer:
-                previous_result, following = self._track_sequence(call, draft, answer)
+                previous_result, following = self._link_to_previous_batch(call, draft, answer)
             partition = parts.data.partitions.find_leader_in_topic(topic, answer.index)
             if draft.format_and_flags & TRANSACTIONAL and not request.body.transactional_id:
                 why = "the batch is transactional, but the request has no transactional id"
@@ -274,13 +276,13 @@ class KafkaProduceHandler:
             return
 
         def settle() -> None:
-            parts.counters.produce_ms.add(parts.clock.monotonic_ms() - received_ms)
+            parts.counters.produce_latency_ms.add(parts.clock.monotonic_ms() - received_ms)
             answer.log_start_offset = partition.start
             if pending.error is not None:
                 self._set_batch_error(answer, pending.error, previous_result)
             else:
                 if following is not None:
-                    self._unacknowledged.pop(following, None)
+                    self._unacknowledged_batch_results.pop(following, None)
                 answer.error_code = ErrorCode.NONE
                 answer.error_message = None
                 answer.base_offset = pending.append.base_offset
@@ -290,7 +292,7 @@ class KafkaProduceHandler:
         pending_response.pending_batches += 1
         pending.call_when_settled(settle)
 
-    def _track_sequence(
+    def _link_to_previous_batch(
         self, call: IncomingCall, draft: BatchDraft, answer: BatchResult
     ) -> tuple[BatchResult | None, SequenceKey]:
         """Remember an idempotent batch's result, and look up that of the producer's previous batch.
@@ -298,7 +300,7 @@ class KafkaProduceHandler:
         `_batch_error_code` needs the previous result to report a sequence gap correctly. Return that
         result (None if it was acknowledged or is unknown), and the key under which the new one is stored.
         """
-        answers = self._unacknowledged
+        answers = self._unacknowledged_batch_results
         sequence = draft.base_sequence
         producer = call.peer, draft.producer_id, draft.topic_id, draft.partition
         following = (*producer, (sequence + draft.record_count) % SEQUENCE_COUNT)
@@ -311,7 +313,7 @@ class KafkaProduceHandler:
         self, answer: BatchResult, failure: BaseException, before: BatchResult | None = None
     ) -> None:
         error = to_streamlog_error(failure)
-        self._parts.counters.count_error("Kafka/Produce", error.reason.name)
+        self._node_services.counters.count_error("Kafka/Produce", error.reason.name)
         answer.error_code = _batch_error_code(error, before)
         answer.error_message = error.message
         if (index := error.metadata.get("record_index")) is not None:

@@ -53,11 +53,15 @@ async def fetch_any_version(
         if request.version >= FETCH_BATCHES_SINCE_VERSION or not any(has_records):
             return response
         magic = int(request.version >= FETCH_TIMESTAMPS_SINCE_VERSION)
-        if not await parts.worker.run(partial(_convert_batches, request.body, response, magic)):
+        if not await parts.worker.run(
+            partial(_convert_batches_to_message_sets, request.body, response, magic)
+        ):
             return response
 
 
-def _convert_batches(request: FetchRequest, response: FetchResponse, magic: int) -> bool:
+def _convert_batches_to_message_sets(
+    request: FetchRequest, response: FetchResponse, magic: int
+) -> bool:
     """Convert a Fetch response's batches to legacy message sets in place, within its size limits.
 
     A message set cannot skip offsets that have no records. So if a partition's batches yield no messages,

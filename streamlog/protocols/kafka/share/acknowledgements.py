@@ -55,7 +55,7 @@ async def settle_acknowledgements(
         (rejected if kind == REJECT else others).append(acknowledgement)
     for part in filter(None, (rejected, others)):
         try:
-            outcomes |= await _settle_part(parts, request, session, part)
+            outcomes |= await _settle_in_one_call(parts, request, session, part)
         except Exception as failure:
             error = to_streamlog_error(failure)
             outcomes |= {
@@ -67,7 +67,7 @@ async def settle_acknowledgements(
         if receipts := list(session.receipts.values()):
             with suppress(Exception):
                 back = pb.Settlement(receipts=receipts, disposition=pb.DISPOSITION_RELEASE)
-                await _call_settle(parts, request, [back])
+                await _send_settle_request(parts, request, [back])
     return outcomes
 
 
@@ -98,7 +98,7 @@ def _validate_acknowledgements(
     return (ErrorCode.NONE, None), found
 
 
-async def _settle_part(
+async def _settle_in_one_call(
     parts: KafkaNodeServices,
     request: KafkaRequest[Any],
     session: ShareSession,
@@ -120,12 +120,12 @@ async def _settle_part(
         for kind, run in by_type.items()
     ]
     try:
-        results = await _call_settle(parts, request, settlements)
+        results = await _send_settle_request(parts, request, settlements)
     except StreamlogError as error:
         if error.reason is not Reason.INVALID_REQUEST or REJECT not in by_type:
             raise
         settlements[0].disposition = pb.DISPOSITION_ACK  # No dead.letter.topic: as in Kafka.
-        results = await _call_settle(parts, request, settlements)
+        results = await _send_settle_request(parts, request, settlements)
     late: dict[Partition, PartitionOutcome] = {}
     in_order = (each for run in by_type.values() for each in run)
     for (partition, offset), result in zip(in_order, results, strict=True):
@@ -135,7 +135,7 @@ async def _settle_part(
     return late
 
 
-async def _call_settle(
+async def _send_settle_request(
     parts: KafkaNodeServices, request: KafkaRequest[Any], settlements: list[pb.Settlement]
 ) -> Sequence[int]:
     settle_request = pb.SettleRequest(queue=request.body.group_id, settlements=settlements)

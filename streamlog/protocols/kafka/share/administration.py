@@ -36,7 +36,7 @@ class ShareGroupAdmin:
     """Handles the administrative requests for share groups on one node."""
 
     def __init__(self, parts: KafkaNodeServices) -> None:
-        self._parts = parts
+        self._node_services = parts
         self._view = parts.cluster.view
         self.directory = ShareGroupDirectory(parts)
 
@@ -46,7 +46,7 @@ class ShareGroupAdmin:
         A share group is a queue. Queues that were not created by a share consumer are listed only if the
         filter `types` explicitly includes "share".
         """
-        for queue in self._parts.queues.coordinators.running_queues():
+        for queue in self._node_services.queues.coordinators.running_queues():
             if SHARE_GROUP_TYPE in types or (
                 not types and SHARE_GROUP_LABEL in queue.description().definition.labels
             ):
@@ -64,7 +64,7 @@ class ShareGroupAdmin:
             await asyncio.sleep(0)
             try:
                 call.permit.require(name)
-                self._check_may_exist(name)
+                self._check_queue_can_exist(name)
                 groups.append(group := await self.directory.describe_group(name))
             except StreamlogError as error:
                 code = kafka_error_code(error, coordinator=True)
@@ -203,18 +203,18 @@ class ShareGroupAdmin:
 
     async def _queue_definition(self, request: KafkaRequest[Any], name: str) -> pb.QueueDefinition:
         """Return the queue's definition. Raises UNKNOWN_QUEUE or PERMISSION_DENIED."""
-        self._check_may_exist(name)
+        self._check_queue_can_exist(name)
         native_request = pb.DescribeQueueRequest(queue=name)
         return (
             await request.call_native("DescribeQueue", native_request, pb.DescribeQueueResponse)
         ).queue.definition
 
-    def _check_may_exist(self, name: str) -> None:
+    def _check_queue_can_exist(self, name: str) -> None:
         """Raise UNKNOWN_QUEUE if the name is invalid, or if the cluster has never had any queue.
 
         Without this check, looking up a queue would create the internal topic that stores queues.
         """
-        if self._parts.queues.coordinators.topic.known_topic is None:
+        if self._node_services.queues.coordinators.topic.known_topic is None:
             raise unknown_native_queue(name[:255])
         try:
             check_queue_name(name)

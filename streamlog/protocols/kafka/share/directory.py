@@ -56,7 +56,7 @@ class ShareGroupDirectory(CoordinatorForwarder[QueueCoordinator]):
         calls = parts.data.leader_calls
         super().__init__("share groups", parts.cluster.view, calls, parts.queues.coordinators)
         self._clock = parts.clock
-        self._paused_until_ms = -inf
+        self._reports_paused_until_ms = -inf
         self._members: WeakKeyDictionary[RunningQueue, dict[str, tuple[Member, float]]] = (
             WeakKeyDictionary()
         )
@@ -73,7 +73,7 @@ class ShareGroupDirectory(CoordinatorForwarder[QueueCoordinator]):
         Errors are ignored, and the call takes at most REPORT_TIMEOUT_MS.
         """
         if (
-            self._clock.monotonic_ms() < self._paused_until_ms
+            self._clock.monotonic_ms() < self._reports_paused_until_ms
             or not self._coordinators.topic.known_topic
         ):
             return
@@ -85,7 +85,7 @@ class ShareGroupDirectory(CoordinatorForwarder[QueueCoordinator]):
                     await self._call_coordinator(to, "ReportShareMember", payload, Empty)
         except StreamlogError as error:
             if error.reason is Reason.INTERNAL_ERROR:
-                self._paused_until_ms = self._clock.monotonic_ms() + OLDER_NODE_PAUSE_MS
+                self._reports_paused_until_ms = self._clock.monotonic_ms() + OLDER_NODE_PAUSE_MS
 
     async def describe_group(self, name: str) -> DescribedGroup:
         """Return a group's state and members, without their assignments. Raises StreamlogError."""

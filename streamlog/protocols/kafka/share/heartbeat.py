@@ -55,9 +55,9 @@ class ShareHeartbeatHandler:
     """Handles the heartbeats of share consumers on one node."""
 
     def __init__(self, parts: KafkaNodeServices, directory: ShareGroupDirectory) -> None:
-        self._parts = parts
+        self._node_services = parts
         self._directory = directory
-        self._log_limit = LogRateLimiter(lambda: parts.clock.monotonic_ms() / 1_000)
+        self._log_rate_limiter = LogRateLimiter(lambda: parts.clock.monotonic_ms() / 1_000)
         self._queue_change_lock = asyncio.Lock()
         """Serializes this node's changes of queues, because AlterQueue replaces all bindings.
 
@@ -70,11 +70,11 @@ class ShareHeartbeatHandler:
         The member epoch increases with each new assignment, but a stale epoch is never rejected.
         """
         body = request.body
-        view = self._parts.cluster.view
+        view = self._node_services.cluster.view
         check_queue_name(body.group_id)
         check_range("the length of the member id", len(body.member_id), 1, 255)
         check_range("the member epoch", body.member_epoch, LEAVE_EPOCH, 2**31 - 2)
-        consumer = request.share_consumer.for_member(body.group_id, body.member_id)
+        consumer = request.share_consumer.switch_to_member(body.group_id, body.member_id)
         response = ShareGroupHeartbeatResponse(0, 0, None, body.member_id, body.member_epoch)
         if body.member_epoch == LEAVE_EPOCH:
             consumer.membership = None
@@ -87,12 +87,12 @@ class ShareHeartbeatHandler:
             request.call.permit.require(name)
         topics = list(filter(None, map(view.topic, member.topics)))
         assigned = {each.topic_id: len(each.partitions) for each in topics}
-        now_ms = self._parts.clock.monotonic_ms()
+        now_ms = self._node_services.clock.monotonic_ms()
         if topics and (
             assigned != member.assigned_partition_counts
             or now_ms > member.checked_at_ms + QUEUE_CHECK_INTERVAL_MS
         ):
-            await self._ensure_queue_reads(request, [each.name for each in topics])
+            await self._create_queue_or_bind_topics(request, [each.name for each in topics])
             member.checked_at_ms = now_ms
         if assigned != member.assigned_partition_counts:
             member.assigned_partition_counts = assigned
@@ -119,14 +119,16 @@ class ShareHeartbeatHandler:
         call = request.call
         reason = error.message
         is_temporary = error.reason.info.retriable or error.reason is Reason.UNKNOWN_MEMBER
-        if not is_temporary and self._log_limit.allows(caller_host(call), reason):
+        if not is_temporary and self._log_rate_limiter.allows(caller_host(call), reason):
             group = to_printable(request.body.group_id)
             _LOG.warning(
                 "kafka_member_refused", extra={"group": group, "peer": call.peer, "reason": reason}
             )
         return ShareGroupHeartbeatResponse(0, kafka_error_code(error, coordinator=True), reason)
 
-    async def _ensure_queue_reads(self, request: HeartbeatRequest, topics: list[str]) -> None:
+    async def _create_queue_or_bind_topics(
+        self, request: HeartbeatRequest, topics: list[str]
+    ) -> None:
         """Make sure that the share group's queue exists and is bound to these topics.
 
         Creating or altering the queue requires the permissions of the heartbeat's user.
@@ -137,7 +139,7 @@ class ShareHeartbeatHandler:
         try:
             async with self._queue_change_lock:
                 if found := await _find_queue_definition(request):
-                    await _add_topics(request, found, topics)
+                    await _bind_missing_topics(request, found, topics)
                 else:
                     await _create_queue(request, topics)
         except StreamlogError as error:
@@ -204,7 +206,7 @@ async def _create_queue(request: HeartbeatRequest, topics: list[str]) -> None:
     await request.call_native("CreateQueue", native_request, pb.CreateQueueResponse)
 
 
-async def _add_topics(
+async def _bind_missing_topics(
     request: HeartbeatRequest, found: pb.QueueDefinition, topics: list[str]
 ) -> None:
     name = request.body.group_id

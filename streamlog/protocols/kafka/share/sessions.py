@@ -75,7 +75,7 @@ async def fetch_records(
         try:
             received = await _receive_from_queue(parts, request, wanted)
         except StreamlogError as error:
-            received, code = pb.ReceiveResponse(), _code_for_fetch(error)
+            received, code = pb.ReceiveResponse(), _share_fetch_error_code(error)
             for at in session.partitions:
                 answer(at).error_code = code
                 answer(at).error_message = error.message
@@ -123,7 +123,7 @@ def _advance_session(request: KafkaRequest[Any], *, may_open: bool) -> ShareSess
     epoch = request.body.share_session_epoch
     check_queue_name(body.group_id or "")
     check_range("the length of the member id", len(body.member_id or ""), 1, 255)
-    consumer = request.share_consumer.for_member(body.group_id, body.member_id)
+    consumer = request.share_consumer.switch_to_member(body.group_id, body.member_id)
     if epoch == OPEN_EPOCH:
         if not may_open:
             why = "only ShareFetch opens a session"
@@ -186,11 +186,11 @@ async def _receive_from_queue(
         await asyncio.sleep(min(receive_request.wait_ms, 500) / 1_000)  # Clients ask again at once.
         raise to_streamlog_error(error) from None
     if isinstance(call.permit, UserPermit):  # A long poll may outlast a permission.
-        call.permit.check_again()
+        call.permit.recheck_permissions()
     return pb.ReceiveResponse.FromString(answer)
 
 
-def _code_for_fetch(error: StreamlogError) -> ErrorCode:
+def _share_fetch_error_code(error: StreamlogError) -> ErrorCode:
     """Return the error code for a failed ShareFetch, limited to the codes that share consumers handle.
 
     Any error but a denied permission is reported as retriable. That includes a missing queue, because a

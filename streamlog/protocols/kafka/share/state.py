@@ -46,7 +46,7 @@ class ShareConsumer:
     membership: ShareMembership | None = None
     session: ShareSession | None = None
 
-    def for_member(self, group: str | None, member_id: str | None) -> ShareConsumer:
+    def switch_to_member(self, group: str | None, member_id: str | None) -> ShareConsumer:
         """Return self, after clearing the state if the connection's group or member id has changed."""
         if self.group_and_member != (group, member_id):
             self.group_and_member = (group, member_id)

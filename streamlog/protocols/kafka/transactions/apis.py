@@ -22,7 +22,7 @@ def apis(parts: KafkaNodeServices) -> list[AnyApi]:
         KafkaApi(
             InitProducerIdRequest,
             partial(producers.init_producer, parts),
-            producers.init_error_response,
+            producers.init_producer_error_response,
         ),
         KafkaApi(
             AddPartitionsToTxnRequest,
@@ -31,7 +31,7 @@ def apis(parts: KafkaNodeServices) -> list[AnyApi]:
         ),
         KafkaApi(
             AddOffsetsToTxnRequest,
-            partial(producers.add_offsets, parts),
+            partial(producers.add_offsets_to_transaction, parts),
             producers.add_offsets_error_response,
         ),
         KafkaApi(
@@ -42,12 +42,12 @@ def apis(parts: KafkaNodeServices) -> list[AnyApi]:
         KafkaApi(
             EndTxnRequest,
             partial(producers.end_transaction, parts, producers.EarlyCommitTracker()),
-            producers.end_error_response,
+            producers.end_transaction_error_response,
         ),
         KafkaApi(
             ListTransactionsRequest,
             partial(inspection.list_transactions, parts),
-            inspection.list_error_response,
+            inspection.list_transactions_error_response,
         ),
         KafkaApi(DescribeTransactionsRequest, partial(inspection.describe_transactions, parts)),
         KafkaApi(DescribeProducersRequest, partial(inspection.describe_producers, parts)),

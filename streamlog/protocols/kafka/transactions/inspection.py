@@ -16,7 +16,7 @@ from streamlog.protocols.kafka.messages import describe_producers as producers
 from streamlog.protocols.kafka.messages import describe_transactions as described
 from streamlog.protocols.kafka.messages import list_transactions as listed
 from streamlog.protocols.kafka.messages import write_txn_markers as markers
-from streamlog.protocols.kafka.records.leaders import consumer_error_code, find_led_partition
+from streamlog.protocols.kafka.records.leaders import consumer_error_code, find_partition_as_leader
 from streamlog.serving.error_mapping import to_streamlog_error
 from streamlog.transactions.state import Entry, Phase
 
@@ -49,7 +49,10 @@ async def list_transactions(
         return (
             (not states or STATE_NAME_BY_PHASE[entry.phase] in states)
             and (not producer_ids or entry.producer.producer_id in producer_ids)
-            and (body.duration_filter < 0 or _has_run_longer(entry, body.duration_filter, now_ms))
+            and (
+                body.duration_filter < 0
+                or _is_open_longer_than(entry, body.duration_filter, now_ms)
+            )
             and request.call.permit.allows(entry.transactional_id)
         )
 
@@ -70,12 +73,14 @@ async def list_transactions(
     return listed.ListTransactionsResponse(unknown_state_filters=unknown, transaction_states=shown)
 
 
-def list_error_response(request: object, error: StreamlogError) -> listed.ListTransactionsResponse:
+def list_transactions_error_response(
+    request: object, error: StreamlogError
+) -> listed.ListTransactionsResponse:
     del request, error  # Every failure means that one of this node's coordinators is changing.
     return listed.ListTransactionsResponse(error_code=ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
 
 
-def _has_run_longer(entry: Entry, duration_ms: int, now_ms: int) -> bool:
+def _is_open_longer_than(entry: Entry, duration_ms: int, now_ms: int) -> bool:
     return entry.phase.is_active and now_ms - entry.began_at_ms > duration_ms
 
 
@@ -132,7 +137,7 @@ async def describe_producers(
             answers.append(answer := producers.PartitionResponse(number))
             try:
                 answer.active_producers = _producer_states(
-                    find_led_partition(parts, request.call, topic.name, number)
+                    find_partition_as_leader(parts, request.call, topic.name, number)
                 )
             except (StreamlogError, ReplicationError) as error:
                 answer.error_code = consumer_error_code(parts, "Kafka/DescribeProducers", error)
@@ -165,7 +170,7 @@ async def abort_transactions(
 
     Each transaction is aborted in all of its partitions.
     """
-    response = _markers_response(request.body, ErrorCode.NONE)
+    response = _write_txn_markers_response(request.body, ErrorCode.NONE)
     for marker, result in zip(request.body.markers, response.markers, strict=True):
         for topic in result.topics:
             for answer in topic.partitions:
@@ -195,7 +200,7 @@ async def _abort_in_partition(
 def abort_error_response(
     request: KafkaRequest[markers.WriteTxnMarkersRequest], error: StreamlogError
 ) -> markers.WriteTxnMarkersResponse:
-    return _markers_response(request.body, _abort_error_code(error))
+    return _write_txn_markers_response(request.body, _abort_error_code(error))
 
 
 def _abort_error_code(error: StreamlogError) -> ErrorCode:
@@ -210,7 +215,7 @@ def _abort_error_code(error: StreamlogError) -> ErrorCode:
     return code
 
 
-def _markers_response(
+def _write_txn_markers_response(
     body: markers.WriteTxnMarkersRequest, code: int
 ) -> markers.WriteTxnMarkersResponse:
     def of_topic(topic: markers.WritableTxnMarkerTopic) -> markers.WritableTxnMarkerTopicResult:

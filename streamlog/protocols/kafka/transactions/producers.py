@@ -19,7 +19,7 @@ from streamlog.model.errors import Reason, StreamlogError
 from streamlog.protocols.kafka.api import CloseConnection, KafkaNodeServices, KafkaRequest
 from streamlog.protocols.kafka.errors import ErrorCode, kafka_error_code
 from streamlog.protocols.kafka.groups import offsets
-from streamlog.protocols.kafka.groups.classic import classic_caller
+from streamlog.protocols.kafka.groups.classic import build_classic_caller
 from streamlog.protocols.kafka.messages import (
     add_offsets_to_txn,
     add_partitions_to_txn,
@@ -67,7 +67,7 @@ async def init_producer(parts: KafkaNodeServices, request: _InitRequest) -> _Ini
     return _InitResponse(producer_id=producer.producer_id, producer_epoch=producer.epoch)
 
 
-def init_error_response(request: _InitRequest, error: StreamlogError) -> _InitResponse:
+def init_producer_error_response(request: _InitRequest, error: StreamlogError) -> _InitResponse:
     info = error.reason.info
     if request.body.transactional_id is not None:
         code = _coordinator_error_code(request, error, fenced_since=4)
@@ -122,7 +122,9 @@ def _add_partitions_response(
     return _AddPartitionsResponse(results_by_topic_v3_and_below=topics)
 
 
-async def add_offsets(parts: KafkaNodeServices, request: _AddOffsetsRequest) -> _AddOffsetsResponse:
+async def add_offsets_to_transaction(
+    parts: KafkaNodeServices, request: _AddOffsetsRequest
+) -> _AddOffsetsResponse:
     """Handle AddOffsetsToTxn, which lets the transaction commit offsets for a consumer group."""
     body = request.body
     name = request.body.transactional_id
@@ -153,7 +155,7 @@ class OffsetCommitConnectionFence:
     """
 
     def __init__(self) -> None:
-        self._connected_ms: dict[tuple[int, str], float] = {}
+        self._newest_connection_opened_ms: dict[tuple[int, str], float] = {}
 
     def check_connection(self, request: _OffsetCommitRequest) -> None:
         """Raise CloseConnection if the producer has already sent offsets on a newer connection.
@@ -161,12 +163,14 @@ class OffsetCommitConnectionFence:
         Otherwise remember the request's connection as the producer's newest.
         """
         key = request.body.producer_id, request.body.group_id
-        if request.connected_ms < self._connected_ms.get(key, request.connected_ms):
+        if request.connected_ms < self._newest_connection_opened_ms.get(key, request.connected_ms):
             raise CloseConnection("the producer has sent offsets on a newer connection")
-        self._connected_ms.pop(key, None)  # This keeps the least recently used key in front.
-        self._connected_ms[key] = request.connected_ms
-        if len(self._connected_ms) > STAGING_CONNECTIONS_MAX:
-            del self._connected_ms[next(iter(self._connected_ms))]
+        self._newest_connection_opened_ms.pop(
+            key, None
+        )  # This keeps the least recently used key in front.
+        self._newest_connection_opened_ms[key] = request.connected_ms
+        if len(self._newest_connection_opened_ms) > STAGING_CONNECTIONS_MAX:
+            del self._newest_connection_opened_ms[next(iter(self._newest_connection_opened_ms))]
 
 
 async def commit_offsets(
@@ -184,7 +188,7 @@ async def commit_offsets(
     routed = await offsets.wait_for_loaded_coordinator(parts, body.group_id)
     wanted, refused = offsets.parse_offsets(parts, request.call, body.topics)
     if wanted:
-        caller = classic_caller(
+        caller = build_classic_caller(
             body.group_id, body.member_id, body.group_instance_id, body.generation_id
         )
         catalog = parts.consumer_groups.catalogs.current()
@@ -233,7 +237,7 @@ class EarlyCommitTracker:
     """
 
     def __init__(self) -> None:
-        self._refused_producers: dict[Producer, None] = {}
+        self._producers_asked_to_retry: dict[Producer, None] = {}
 
     def error_to_report(self, producer: Producer, error: StreamlogError) -> StreamlogError:
         """Return the error to send for a failed EndTxn.
@@ -243,12 +247,12 @@ class EarlyCommitTracker:
         """
         if (
             error.reason is not Reason.INVALID_TRANSACTION_STATE
-            or producer in self._refused_producers
+            or producer in self._producers_asked_to_retry
         ):
             return error
-        self._refused_producers[producer] = None
-        if len(self._refused_producers) > EARLY_COMMITS_MAX:
-            del self._refused_producers[next(iter(self._refused_producers))]
+        self._producers_asked_to_retry[producer] = None
+        if len(self._producers_asked_to_retry) > EARLY_COMMITS_MAX:
+            del self._producers_asked_to_retry[next(iter(self._producers_asked_to_retry))]
         return StreamlogError(Reason.CONCURRENT_TRANSACTIONS, error.message)
 
 
@@ -275,7 +279,9 @@ async def end_transaction(
     return end_txn.EndTxnResponse(producer_id=producer.producer_id, producer_epoch=producer.epoch)
 
 
-def end_error_response(request: _EndRequest, error: StreamlogError) -> end_txn.EndTxnResponse:
+def end_transaction_error_response(
+    request: _EndRequest, error: StreamlogError
+) -> end_txn.EndTxnResponse:
     return end_txn.EndTxnResponse(error_code=_coordinator_error_code(request, error))
 
 

@@ -22,7 +22,7 @@ from typing import Final, Generic, TypeVar
 
 from replication.ports import Clock
 from streamlog.cluster.view import ClusterView
-from streamlog.groups.watch import GroupTotals
+from streamlog.groups.watch import GroupSizeAndLag
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.protocols.native.admin.queue_samples import QUEUE_METRICS, QueueSampler
 from streamlog.protocols.native.metadata import MetadataService
@@ -71,7 +71,7 @@ class _TrafficStep:
 
 
 @dataclass(frozen=True, slots=True)
-class _Sample:
+class _MetricSample:
     """One measurement of all consumer groups, or of all queues, with a row of values for each name.
 
     It applies from `time_ms` until the next sample, but not beyond `until_ms`.
@@ -85,7 +85,7 @@ class _Sample:
 class MetricHistory:
     """Keeps the last hour of a node's traffic, consumer group lag and queue metrics, in 10-second steps.
 
-    Invariant: `_traffic`, `_lag_samples` and `_queue_samples` are sorted by time, with at most one item
+    Invariant: `_traffic_history`, `_lag_samples` and `_queue_samples` are sorted by time, with at most one item
     per step.
     """
 
@@ -93,28 +93,28 @@ class MetricHistory:
         self._metadata = metadata
         self._view = view
         self._clock = clock
-        self._traffic: deque[_TrafficStep] = deque(maxlen=STEPS_MAX)
-        self._lag_samples: deque[_Sample] = deque(maxlen=STEPS_MAX + 1)
-        self._queue_samples: deque[_Sample] = deque(maxlen=STEPS_MAX + 1)
+        self._traffic_history: deque[_TrafficStep] = deque(maxlen=STEPS_MAX)
+        self._lag_samples: deque[_MetricSample] = deque(maxlen=STEPS_MAX + 1)
+        self._queue_samples: deque[_MetricSample] = deque(maxlen=STEPS_MAX + 1)
         self.queue_sampler = QueueSampler(clock)
-        self._first_step_ms = self._current_step_ms = clock.wall_ms() // STEP_MS * STEP_MS
-        """The start of the first step. `_current_step_ms` is the start of the current step."""
+        self._history_start_ms = self._current_step_start_ms = clock.wall_ms() // STEP_MS * STEP_MS
+        """The start of the first step. `_current_step_start_ms` is the start of the current step."""
         self._current_traffic: dict[int, list[int]] = {}
         self._previous_traffic: dict[int, list[int]] = {}
         """The traffic of the last complete step by topic id. `_current_traffic` has that of the current step."""
 
-    def current_traffic_row(self, topic_id: int) -> list[int]:
+    def current_traffic_counters(self, topic_id: int) -> list[int]:
         """Return a topic's counters for the current 10-second step, for the caller to increment.
 
         They are in the order of TRAFFIC_METRICS.
         """
-        self._advance_step()
+        self._start_new_step_if_due()
         row = self._current_traffic.get(topic_id)
         if row is None:
             row = self._current_traffic[topic_id] = [*_IDLE_ROW]
         return row
 
-    def record_group_lags(self, groups: Sequence[GroupTotals], interval_ms: int) -> None:
+    def record_group_lags(self, groups: Sequence[GroupSizeAndLag], interval_ms: int) -> None:
         """Record the current lag of the consumer groups that this node coordinates.
 
         `interval_ms` is the time between calls, which determines how long the sample stays valid.
@@ -130,29 +130,31 @@ class MetricHistory:
         self._add_sample(self._queue_samples, await self.queue_sampler.sample(), interval_ms)
 
     def _add_sample(
-        self, samples: deque[_Sample], rows: Mapping[str, Row], interval_ms: int
+        self, samples: deque[_MetricSample], rows: Mapping[str, Row], interval_ms: int
     ) -> None:
-        self._advance_step()
-        if samples and samples[-1].time_ms == self._current_step_ms:
+        self._start_new_step_if_due()
+        if samples and samples[-1].time_ms == self._current_step_start_ms:
             samples.pop()
-        until_ms = self._current_step_ms + STEP_MS + 2 * interval_ms
-        samples.append(_Sample(self._current_step_ms, until_ms, _CompactTable(rows, None)))
+        until_ms = self._current_step_start_ms + STEP_MS + 2 * interval_ms
+        samples.append(
+            _MetricSample(self._current_step_start_ms, until_ms, _CompactTable(rows, None))
+        )
 
-    def _advance_step(self) -> None:
+    def _start_new_step_if_due(self) -> None:
         """If the current 10-second step is over, add its traffic to the history and begin the next."""
         time_ms = self._clock.wall_ms() // STEP_MS * STEP_MS
-        if time_ms == self._current_step_ms:
+        if time_ms == self._current_step_start_ms:
             return
         rows = self._current_traffic
-        end_ms = self._current_step_ms + STEP_MS
+        end_ms = self._current_step_start_ms + STEP_MS
         if rows:
             node = [sum(column) for column in zip(*rows.values(), strict=True)]
-            self._traffic.append(_TrafficStep(end_ms, node, _table_of_busiest_topics(rows)))
+            self._traffic_history.append(_TrafficStep(end_ms, node, _table_of_busiest_topics(rows)))
         self._current_traffic = {}
         self._previous_traffic = rows if end_ms == time_ms else {}
-        self._current_step_ms = time_ms
-        self._first_step_ms = min(self._first_step_ms, time_ms)
-        for kept in (self._traffic, self._lag_samples, self._queue_samples):
+        self._current_step_start_ms = time_ms
+        self._history_start_ms = min(self._history_start_ms, time_ms)
+        for kept in (self._traffic_history, self._lag_samples, self._queue_samples):
             while kept and kept[-1].time_ms > time_ms:  # The time was set back.
                 kept.pop()
 
@@ -167,25 +169,27 @@ class MetricHistory:
         if len([each for each in choices if each]) > 1:
             why = "set at most one of topic, group, queue and topic_rates"
             raise StreamlogError(Reason.INVALID_REQUEST, why)
-        self._advance_step()
+        self._start_new_step_if_due()
         if request.topic_rates:
             return await self._topic_rates()
-        end_ms = self._current_step_ms + STEP_MS
-        times = range(max(self._first_step_ms, end_ms - STEPS_MAX * STEP_MS), end_ms, STEP_MS)
+        end_ms = self._current_step_start_ms + STEP_MS
+        times = range(max(self._history_start_ms, end_ms - STEPS_MAX * STEP_MS), end_ms, STEP_MS)
         if request.group:
             return _series_response(
-                LAG_METRICS, {at: _row_at(self._lag_samples, request.group, at) for at in times}
+                LAG_METRICS,
+                {at: _sampled_values_at(self._lag_samples, request.group, at) for at in times},
             )
         if request.queue:
             return _series_response(
-                QUEUE_METRICS, {at: _row_at(self._queue_samples, request.queue, at) for at in times}
+                QUEUE_METRICS,
+                {at: _sampled_values_at(self._queue_samples, request.queue, at) for at in times},
             )
         topic_id = self._metadata.find_topic(request.topic).topic_id if request.topic else None
         rows: dict[int, Row | None] = dict.fromkeys(times, _IDLE_ROW)
-        for step in self._traffic:
+        for step in self._traffic_history:
             if step.time_ms in rows:
                 row = step.node if topic_id is None else step.topics.get(topic_id)
-                rows[step.time_ms] = None if row is None else _per_second(row)
+                rows[step.time_ms] = None if row is None else _to_rates_per_second(row)
         return _series_response(TRAFFIC_METRICS, rows)
 
     async def _topic_rates(self) -> pb.GetMetricHistoryResponse:
@@ -194,12 +198,12 @@ class MetricHistory:
             if number % TOPICS_PER_TURN == 0:
                 await asyncio.sleep(0)
             if (topic := self._view.topic_by_id(topic_id)) is not None:
-                rates = dict(zip(TRAFFIC_METRICS, _per_second(row), strict=True))
+                rates = dict(zip(TRAFFIC_METRICS, _to_rates_per_second(row), strict=True))
                 response.topic_rates.add(topic=topic.name, **rates)
         return response
 
 
-def _row_at(samples: Sequence[_Sample], name: str, time_ms: int) -> Row | None:
+def _sampled_values_at(samples: Sequence[_MetricSample], name: str, time_ms: int) -> Row | None:
     count = bisect_right(samples, time_ms, key=attrgetter("time_ms"))
     if count and time_ms <= (sample := samples[count - 1]).until_ms:
         return sample.rows.get(name)
@@ -213,7 +217,7 @@ def _table_of_busiest_topics(rows: Mapping[int, Row]) -> _CompactTable[int]:
     return _CompactTable({topic_id: rows[topic_id] for topic_id in ranked[-TOPICS_KEPT_MAX:]}, None)
 
 
-def _per_second(row: Row) -> Row:
+def _to_rates_per_second(row: Row) -> Row:
     return [amount * 1_000 / STEP_MS for amount in row]
 
 

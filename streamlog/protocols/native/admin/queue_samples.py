@@ -18,7 +18,7 @@ QUEUES_PER_TURN: Final = 100
 """The sampler yields to the event loop after this many queues."""
 
 
-class _Totals(NamedTuple):
+class _QueueCounters(NamedTuple):
     at_ms: int
     deliveries: int
     acknowledged: int
@@ -31,8 +31,8 @@ class QueueSampler:
         self.get_running_queues: Callable[[], Sequence[RunningQueue]] = tuple
         """Returns the queues to measure. It is set when the node's queues are built."""
         self._clock = clock
-        self._sampled_ms = clock.wall_ms()
-        self._totals: dict[tuple[str, int], _Totals] = {}
+        self._last_sampled_ms = clock.wall_ms()
+        self._previous_counters: dict[tuple[str, int], _QueueCounters] = {}
         """The totals of each queue, by its name and time of creation."""
 
     async def sample(self) -> dict[str, tuple[float, ...]]:
@@ -40,10 +40,10 @@ class QueueSampler:
 
         A queue that has just moved to this node is left out, because a rate needs an earlier sample.
         """
-        before = self._totals
-        self._totals = {}
-        before_ms = self._sampled_ms
-        self._sampled_ms = self._clock.wall_ms()
+        before = self._previous_counters
+        self._previous_counters = {}
+        before_ms = self._last_sampled_ms
+        self._last_sampled_ms = self._clock.wall_ms()
         rows = dict[str, tuple[float, ...]]()
         owners = dict[str, str]()
         for number, queue in enumerate(self.get_running_queues(), start=1):
@@ -54,9 +54,11 @@ class QueueSampler:
             name = queue.name
             status = described.status
             created_ms = described.created_at_ms
-            now = _Totals(self._sampled_ms, status.totals.deliveries, status.totals.acknowledged)
-            self._totals[name, created_ms] = now
-            first = _Totals(created_ms, 0, 0) if created_ms >= before_ms else None
+            now = _QueueCounters(
+                self._last_sampled_ms, status.totals.deliveries, status.totals.acknowledged
+            )
+            self._previous_counters[name, created_ms] = now
+            first = _QueueCounters(created_ms, 0, 0) if created_ms >= before_ms else None
             if (then := before.get((name, created_ms), first)) and then.at_ms < now.at_ms:
                 seconds = (now.at_ms - then.at_ms) / 1_000
                 owners[name] = described.owner
@@ -66,10 +68,12 @@ class QueueSampler:
                     max(0, now.deliveries - then.deliveries) / seconds,
                     max(0, now.acknowledged - then.acknowledged) / seconds,
                 )
-        return rows if len(rows) <= QUEUES_KEPT_MAX else _fullest_of_each_owner(rows, owners)
+        return (
+            rows if len(rows) <= QUEUES_KEPT_MAX else _keep_fullest_queues_per_owner(rows, owners)
+        )
 
 
-def _fullest_of_each_owner(
+def _keep_fullest_queues_per_owner(
     rows: dict[str, tuple[float, ...]], owners: dict[str, str]
 ) -> dict[str, tuple[float, ...]]:
     """Reduce the queues' metric rows to QUEUES_KEPT_MAX, taking each user's fullest queues in turn.

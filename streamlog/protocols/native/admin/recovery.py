@@ -60,7 +60,7 @@ class RecoveryService(CallerBoundService):
                 f"{request.partition}",
             )
         partition = topic.partitions[request.partition]
-        return await self._recover_group(
+        return await self._force_recover_raft_group(
             partition.group_id,
             request,
             f"{topic.name}/{request.partition}",
@@ -74,9 +74,11 @@ class RecoveryService(CallerBoundService):
 
         Dry runs and errors are as for `recover_partition`.
         """
-        return await self._recover_group(METADATA_GROUP, request, f"{self._view.cluster_id:032x}")
+        return await self._force_recover_raft_group(
+            METADATA_GROUP, request, f"{self._view.cluster_id:032x}"
+        )
 
-    async def _recover_group(
+    async def _force_recover_raft_group(
         self,
         group_id: GroupId,
         request: pb.ForceRecoverPartitionRequest | pb.ForceRecoverMetadataRequest,

@@ -52,7 +52,7 @@ class ReplicaService:
         self._host = host
         self._disk = disk
         self._damage = damage
-        self._problems = problems
+        self._node_problems = problems
         self._cleaning_status_of = cleaning_of
         self._clock = clock
         self._tier_status_of = tier_of
@@ -61,7 +61,7 @@ class ReplicaService:
         """List replicas by topic and partition. Raises UNKNOWN_TOPIC, INVALID_TOPIC_NAME."""
         topic_id = self._metadata.find_topic(request.topic).topic_id if request.topic else None
         damaged = self._damaged_ranges(topic_id)
-        security = self._problems.get_security
+        security = self._node_problems.get_security
         return pb.DescribeReplicasResponse(
             node_id=self._node_id,
             disk_free_bytes=await self._disk.free_bytes(),
@@ -70,7 +70,7 @@ class ReplicaService:
             damaged_range_count=len(damaged),
             problems=[
                 pb.NodeProblem(name=name, detail=detail)
-                for name, detail in self._problems.current.items()
+                for name, detail in self._node_problems.current.items()
             ],
             security=None if security is None else pb.NodeSecurity(**asdict(security())),
         )
@@ -122,7 +122,7 @@ class ReplicaService:
         return pb.ReplicaDescription(
             topic=topic.name,
             partition=group.creation.partition,
-            role=self._role(group),
+            role=self._raft_role_to_proto(group),
             start_offset=start,
             end_offset=group.creation.offset_at(log.end.end),
             committed_end_offset=group.creation.offset_at(group.commit_end),
@@ -139,7 +139,7 @@ class ReplicaService:
             else pb.ReplicaTransactions(**asdict(transactions)),
         )
 
-    def _role(self, group: ReplicatedGroup) -> pb.ReplicaRole:
+    def _raft_role_to_proto(self, group: ReplicatedGroup) -> pb.ReplicaRole:
         if group.role is Role.LEADER:
             return pb.REPLICA_ROLE_LEADER
         votes = group.membership.is_voter(group.creation.local_replica_id)

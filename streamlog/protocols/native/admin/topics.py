@@ -28,7 +28,7 @@ class TopicService:
         create, change or delete directly.
         """
         self._cluster = cluster
-        self._check_unowned = check_unowned
+        self._check_not_managed_by_messaging = check_unowned
         self._metadata = metadata
 
     async def create_topic(
@@ -36,7 +36,9 @@ class TopicService:
     ) -> pb.CreateTopicResponse:
         check_not_internal(request.name)
         if RESTORE_ID not in request.config and not self._cluster.view.topic(request.name):
-            self._check_unowned(request.name)  # Its queue may not have needed it yet.
+            self._check_not_managed_by_messaging(
+                request.name
+            )  # Its queue may not have needed it yet.
         topic = await self._cluster.create_topic(
             request.name,
             partition_count=request.partition_count,
@@ -52,7 +54,7 @@ class TopicService:
         check_not_internal(name)
         topic = self._cluster.view.topic(name)
         if topic is not None and not topic.config.restore_in_progress:
-            self._check_unowned(name)
+            self._check_not_managed_by_messaging(name)
 
     async def alter_topic(self, request: pb.AlterTopicRequest) -> pb.AlterTopicResponse:
         """Change a topic's settings."""

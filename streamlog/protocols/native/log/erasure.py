@@ -26,7 +26,7 @@ from streamlog.model.cluster_version import (
     VERSION_WITH_LAST_ERASURE,
     version_needed_message,
 )
-from streamlog.model.erasure import keys_problem
+from streamlog.model.erasure import why_keys_are_invalid
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.internal_topics import check_not_internal
 from streamlog.model.settings.live import LiveSettings
@@ -73,10 +73,10 @@ class ErasureService:
         self._random = ports.random
         self._view = view
         self._metadata = metadata
-        self._data = data
+        self._data_plane = data
         self._store = store
         self._evict_from_queues = evict_from_queues
-        self._recorder = recorder
+        self._erasure_recorder = recorder
 
     async def erase_keys(
         self, call: IncomingCall, request: pb.EraseKeysRequest
@@ -87,7 +87,7 @@ class ErasureService:
         UNKNOWN_TOPIC, INTERNAL_TOPIC, UNSUPPORTED_VERSION or INVALID_REQUEST.
         """
         check_not_internal(request.topic)
-        partition_count = self._check_topic(request.topic, request.topic_id)
+        partition_count = self._check_topic_and_count_partitions(request.topic, request.topic_id)
         assert self._view.state is not None
         if (version := self._view.state.cluster_version) < VERSION_WITH_COMPACTION:
             refusal = version_needed_message("erasures", VERSION_WITH_COMPACTION, version)
@@ -97,7 +97,7 @@ class ErasureService:
         )  # A restore would add the keys again.
         keys = list(request.keys)
         before_offsets = dict[int, int]()
-        if (problem := keys_problem(keys)) is not None:
+        if (problem := why_keys_are_invalid(keys)) is not None:
             raise StreamlogError(Reason.INVALID_REQUEST, problem, {"field": "keys"})
         if len(set(request.partitions)) < len(request.partitions):
             why = "a partition is listed twice"
@@ -125,10 +125,12 @@ class ErasureService:
 
         async def one(number: int) -> pb.ErasureOrdered:
             blank = pb.ErasureOrdered(topic_id=request.topic_id, partition=number)
-            return await answer_from_local_leader(self._data.partitions.for_call(call), blank, fill)
+            return await answer_from_local_leader(
+                self._data_plane.partitions.for_call(call), blank, fill
+            )
 
         results = await answer_each_in_order("partitions", request.partitions, one)
-        await self._recorder.record(request.topic, request.topic_id, keys, before_offsets)
+        await self._erasure_recorder.record(request.topic, request.topic_id, keys, before_offsets)
         return pb.EraseKeysResponse(results=results, partition_count=partition_count)
 
     async def describe_erasure(
@@ -140,21 +142,21 @@ class ErasureService:
         """
         topic_id = request.topic_id
         store = self._store
-        self._check_topic(request.topic, topic_id)
+        self._check_topic_and_count_partitions(request.topic, topic_id)
         if not 1 <= len(request.orders) <= ITEMS_PER_REQUEST_MAX:
             why = f"{len(request.orders)} orders in one call, 1 to {ITEMS_PER_REQUEST_MAX} are allowed"
             raise StreamlogError(Reason.INVALID_REQUEST, why, {"field": "orders"})
         if request.finish:
             self._evict_from_queues(topic_id)
-            self._data.conversions.evict_topic(topic_id)
+            self._data_plane.conversions.evict_topic(topic_id)
             if any(log.orders and log.orders[-1].tier for log in store.logs_of(topic_id)):
-                self._data.remote_cache.drop_blocks()
+                self._data_plane.remote_cache.drop_blocks()
             if store.purger.is_purge_pending(topic_id):
                 with suppress(TimeoutError):
                     async with asyncio.timeout(PURGE_WAIT_S):
                         await store.purge_journal()
         orders = {order.partition: order for order in request.orders}
-        await self._await_sweeps(topic_id, orders)
+        await self._wait_for_object_store_checks(topic_id, orders)
         response = pb.DescribeErasureResponse(
             node_id=self._settings.current.node_id,
             known_node_ids=[node.node_id for node in self._view.nodes()],
@@ -176,16 +178,18 @@ class ErasureService:
                     and bool(log.records.oldest_open_transaction_id(Position(order.position))),
                 )
         # These come last, because whatever removes a log meanwhile also requests a purge.
-        response.deleting_replicas = store.is_deleting
+        response.deleting_replicas = store.has_pending_deletions
         response.journal_purged = not store.purger.is_purge_pending(topic_id)
         response.journal_waiting_for = store.purger.waiting_for or ""
         response.disk_full = store.space.is_full
         return response
 
     def _is_erased_from_object_store(self, log: GroupLog, order: pb.ErasureOrdered) -> bool:
-        return self._data.tiering.has_erased(log, Position(order.position))
+        return self._data_plane.tiering.has_erased(log, Position(order.position))
 
-    async def _await_sweeps(self, topic_id: int, orders: Mapping[int, pb.ErasureOrdered]) -> None:
+    async def _wait_for_object_store_checks(
+        self, topic_id: int, orders: Mapping[int, pb.ErasureOrdered]
+    ) -> None:
         """Ask the replicas to check that the object store has no erased records left, and wait briefly.
 
         A replica must repeat that check after each restart.
@@ -194,7 +198,11 @@ class ErasureService:
             sweep
             for log in self._store.logs_of(topic_id)
             if (order := orders.get(log.creation.partition)) is not None
-            if (sweep := self._data.tiering.request_erasure_sweep(log, Position(order.position)))
+            if (
+                sweep := self._data_plane.tiering.request_erasure_sweep(
+                    log, Position(order.position)
+                )
+            )
         ]
         if sweeps:
             await asyncio.wait(sweeps, timeout=PURGE_WAIT_S)
@@ -209,14 +217,14 @@ class ErasureService:
             return pb.ERASURE_STATE_BEHIND
         if not log.records.has_erased(position):
             return pb.ERASURE_STATE_REWRITING
-        if await self._store.has_other_copies(log):
+        if await self._store.has_other_generations(log):
             return pb.ERASURE_STATE_COPYING
         return pb.ERASURE_STATE_ERASED
 
     def _new_salt(self) -> bytes:
         return self._random.getrandbits(8 * SALT_BYTES).to_bytes(SALT_BYTES, "big")
 
-    def _check_topic(self, name: str, topic_id: int) -> int:
+    def _check_topic_and_count_partitions(self, name: str, topic_id: int) -> int:
         """Check that the named topic has this id, and return its number of partitions.
 
         Permissions are checked by name, so the id must belong to the same topic.

@@ -98,20 +98,20 @@ class _FetchSession:
     def __init__(self, service: FetchService, stream: ServerStream) -> None:
         data = service.data
         self._partitions = data.partitions.for_call(stream.call)
-        self._racks = data.racks
-        self._redirects = ReaderRedirects()
-        self._disk_budget = data.fetch_budget
+        self._rack_routing = data.racks
+        self._follower_redirects = ReaderRedirects()
+        self._read_memory_budget = data.fetch_budget
         self._user = stream.call.principal.user
-        self._conversions = data.conversions
+        self._batch_converter = data.conversions
         self._counters = data.counters
         self._stream = stream
-        self._pace = FetchPacer(service.appended_bytes)
+        self._catch_up_pacer = FetchPacer(service.appended_bytes)
         self._read_tasks: dict[asyncio.Task[None], None] = {}
-        self._waiting_to_read: dict[_PartitionCursor, None] = {}
+        self._cursors_awaiting_disk_read: dict[_PartitionCursor, None] = {}
         self._cursors: dict[PartitionKey, _PartitionCursor] = {}
         self._cursor_by_partition: dict[LocalPartition, _PartitionCursor] = {}
         self._ready_cursors: deque[_PartitionCursor] = deque()
-        self._final_responses: deque[log_service_pb2.FetchResponse] = deque()
+        self._queued_errors_and_redirects: deque[log_service_pb2.FetchResponse] = deque()
         self._credit_bytes = 0
         self._min_bytes = 0
         self._max_wait_ms = MAX_WAIT_MS_DEFAULT
@@ -162,7 +162,7 @@ class _FetchSession:
                 Reason.INVALID_REQUEST,
                 f"a Fetch stream takes at most {PARTITIONS_PER_STREAM_MAX} partitions",
             )
-        if len(self._final_responses) >= UNSENT_ERRORS_MAX:
+        if len(self._queued_errors_and_redirects) >= UNSENT_ERRORS_MAX:
             raise StreamlogError(
                 Reason.OVERLOADED, f"{UNSENT_ERRORS_MAX} errors of the stream wait to be read"
             )
@@ -171,7 +171,7 @@ class _FetchSession:
             if wanted.max_bytes:
                 max_bytes = _require_in_range("max_bytes", wanted.max_bytes, 1, RESPONSE_BYTES_MAX)
             followed = (
-                self._racks.watch_leader_position(self._partitions.find(*key), rack)
+                self._rack_routing.watch_leader_position(self._partitions.find(*key), rack)
                 if rack
                 else None
             )
@@ -192,7 +192,7 @@ class _FetchSession:
 
     def _drop_cursor(self, cursor: _PartitionCursor) -> None:
         self._cursors.pop(cursor.key, None)
-        self._waiting_to_read.pop(cursor, None)
+        self._cursors_awaiting_disk_read.pop(cursor, None)
         if self._cursor_by_partition.pop(cursor.partition, None) is not None:
             cursor.partition.unwatch(self._on_partition_changed)
         if cursor.timer is not None:
@@ -211,7 +211,7 @@ class _FetchSession:
             try:
                 self._partitions.permit.require(cursor.key[0])
             except StreamlogError as error:
-                self._drop_with_error(cursor, error)
+                self._drop_partition_with_error(cursor, error)
 
     def _enqueue_cursor(self, cursor: _PartitionCursor) -> None:
         if not cursor.is_queued:
@@ -232,8 +232,10 @@ class _FetchSession:
             self._work_available.clear()
             if self._read_task_error is not None:
                 raise self._read_task_error
-            while self._final_responses:
-                await self._stream.send(self._final_responses.popleft().SerializeToString())
+            while self._queued_errors_and_redirects:
+                await self._stream.send(
+                    self._queued_errors_and_redirects.popleft().SerializeToString()
+                )
             while self._credit_bytes > 0 and (cursor := self._next_cursor()) is not None:
                 cursor.is_queued = False
                 if self._cursors.get(cursor.key) is cursor:
@@ -247,9 +249,9 @@ class _FetchSession:
         That partition may not use the slot, because its data is now in memory or its leader has moved.
         The next call then queues another one.
         """
-        if self._waiting_to_read and len(self._read_tasks) < DISK_READS_PER_STREAM_MAX:
-            waiting = next(iter(self._waiting_to_read))
-            del self._waiting_to_read[waiting]
+        if self._cursors_awaiting_disk_read and len(self._read_tasks) < DISK_READS_PER_STREAM_MAX:
+            waiting = next(iter(self._cursors_awaiting_disk_read))
+            del self._cursors_awaiting_disk_read[waiting]
             self._enqueue_cursor(waiting)
         return self._ready_cursors.popleft() if self._ready_cursors else None
 
@@ -259,9 +261,9 @@ class _FetchSession:
             return
         partition = cursor.partition
         try:
-            if not self._has_more(cursor):
+            if not self._has_data_to_send(cursor):
                 return
-            paced = self._pace.response_bytes_max(cursor.max_bytes)
+            paced = self._catch_up_pacer.response_bytes_max(cursor.max_bytes)
             limit = min(paced, max(self._credit_bytes, 1))
             frames = cursor.loaded_frames
             cursor.loaded_frames = None
@@ -272,7 +274,7 @@ class _FetchSession:
                     self._read_in_background(cursor, limit)
                 return
         except (StreamlogError, ReplicationError) as error:
-            self._drop_with_error(cursor, error)
+            self._drop_partition_with_error(cursor, error)
             return
         if not frames:
             return
@@ -303,9 +305,9 @@ class _FetchSession:
         await self._stream.send(message)
         if self._cursors.get(cursor.key) is cursor and run.next_offset < partition.readable_end:
             self._enqueue_cursor(cursor)
-            await self._pace.count_and_pause(len(message))
+            await self._catch_up_pacer.count_and_pause(len(message))
 
-    def _has_more(self, cursor: _PartitionCursor) -> bool:
+    def _has_data_to_send(self, cursor: _PartitionCursor) -> bool:
         """Return whether a partition has data to send now. Raise if this node can no longer serve it.
 
         After False, the partition is queued again when it changes, unless the client was redirected to
@@ -318,16 +320,22 @@ class _FetchSession:
             return False
         follower = cursor.follower
         listener = self._partitions.listener
-        if not (self._racks.may_serve(follower, offset, rack) if follower else partition.is_leader):
+        if not (
+            self._rack_routing.may_serve(follower, offset, rack)
+            if follower
+            else partition.is_leader
+        ):
             raise self._partitions.cannot_serve_error(partition)
         has_more = partition.has_data_at(offset)
         if rack and (
-            node := self._racks.redirect(partition, offset, rack, listener, self._redirects)
+            node := self._rack_routing.choose_redirect_node(
+                partition, offset, rack, listener, self._follower_redirects
+            )
         ):
             self._drop_cursor(cursor)
             self._queue_final_response(
                 cursor.key, cursor.session_epoch
-            ).follower_address = node.address_at(listener)
+            ).follower_address = node.address_for_listener(listener)
             return False
         return has_more
 
@@ -339,7 +347,7 @@ class _FetchSession:
         If `stored` is given, only those batches are converted. The partition is then queued for sending.
         """
         if len(self._read_tasks) >= DISK_READS_PER_STREAM_MAX:
-            self._waiting_to_read[cursor] = None
+            self._cursors_awaiting_disk_read[cursor] = None
             return
         cursor.is_reading = True
         if stored is None:
@@ -353,17 +361,17 @@ class _FetchSession:
         self, cursor: _PartitionCursor, limit: int, stored: bytes | None
     ) -> None:
         try:
-            await self._disk_budget.take(limit, self._user)
+            await self._read_memory_budget.take(limit, self._user)
             try:
                 frames = stored or await cursor.partition.read(cursor.offset, limit)
                 if not StoredBatchRun.from_frames(frames).is_native:
-                    convert = self._conversions.frames_in_format
+                    convert = self._batch_converter.frames_in_format
                     frames = b"".join(await convert(FORMAT_VERSION, frames, cursor.offset, limit))
             finally:
-                self._disk_budget.give_back(limit, self._user)
+                self._read_memory_budget.give_back(limit, self._user)
         except (StreamlogError, ReplicationError) as error:
             if self._cursors.get(cursor.key) is cursor:
-                self._drop_with_error(cursor, error)
+                self._drop_partition_with_error(cursor, error)
             return
         finally:
             cursor.is_reading = False
@@ -378,7 +386,7 @@ class _FetchSession:
             self._read_task_error = defect
         self._work_available.set()
 
-    def _drop_with_error(
+    def _drop_partition_with_error(
         self, cursor: _PartitionCursor, error: StreamlogError | ReplicationError
     ) -> None:
         """Remove a partition from the stream, and send the client the error for it."""
@@ -417,7 +425,7 @@ class _FetchSession:
         The caller must add the error or the redirect to it.
         """
         last = log_service_pb2.FetchResponse(topic_id=key[0], partition=key[1], session_epoch=epoch)
-        self._final_responses.append(last)
+        self._queued_errors_and_redirects.append(last)
         self._work_available.set()
         return last
 

@@ -28,7 +28,7 @@ from streamlog.partitions.append import PendingAppend
 from streamlog.partitions.data_plane import DataPlane
 from streamlog.partitions.partition import LocalPartition
 from streamlog.partitions.proposer import PartitionAppendResult
-from streamlog.partitions.record_ids import topic_holder
+from streamlog.partitions.record_ids import quota_owner_for_topic
 from streamlog.protocols.native.log.transactional import ReceivedBatch, TransactionalBatchGate
 from streamlog.serving.budget import ByteBudget
 from streamlog.serving.error_mapping import parse, to_proto
@@ -80,11 +80,11 @@ class _ProduceStream:
 
     def __init__(self, service: ProduceService, stream: ServerStream) -> None:
         self._service = service
-        self._data = service.data
+        self._data_plane = service.data
         self._partitions = service.data.partitions.for_call(stream.call)
-        self._budget = ByteBudget(service.settings.current.connection_inflight_bytes)
+        self._inflight_bytes_budget = ByteBudget(service.settings.current.connection_inflight_bytes)
         self._unanswered_by_partition: dict[PartitionKey, deque[_UnansweredBatch]] = {}
-        self._results: ResultSender[log_service_pb2.ProduceResult] = ResultSender(
+        self._result_sender: ResultSender[log_service_pb2.ProduceResult] = ResultSender(
             stream, log_service_pb2.ProduceResponse
         )
         self._is_from_record_service = stream.call.principal.kind is PrincipalKind.NODE
@@ -95,19 +95,21 @@ class _ProduceStream:
 
     async def run(self) -> None:
         try:
-            await self._results.serve(self._read_requests())
+            await self._result_sender.serve(self._read_requests())
         finally:
-            self._data.counters.stream_budget_waits += self._budget.wait_count
+            self._data_plane.counters.produce_stream_pauses += (
+                self._inflight_bytes_budget.wait_count
+            )
             if self._transaction_gate is not None:
                 for arrival in self._transaction_gate.abandon():
-                    self._data.produce_budget.give_back(arrival.size_bytes, self._user)
+                    self._data_plane.produce_budget.give_back(arrival.size_bytes, self._user)
                 await self._transaction_gate.stop()
 
     # Reading.
 
     async def _read_requests(self) -> None:
-        appender = self._data.appender
-        while (data := await self._results.receive()) is not None:
+        appender = self._data_plane.appender
+        while (data := await self._result_sender.receive()) is not None:
             request = parse(log_service_pb2.ProduceRequest, data)
             if not 1 <= len(request.entries) <= ENTRIES_PER_REQUEST_MAX:
                 raise StreamlogError(
@@ -120,20 +122,20 @@ class _ProduceStream:
             if name and self._transaction_gate is None:
                 writes = self._service.writes
                 self._transaction_gate = TransactionalBatchGate(
-                    self._call, self._data, writes, self._on_batch_admitted
+                    self._call, self._data_plane, writes, self._on_batch_passed_transaction_gate
                 )
             for count, entry in enumerate(request.entries, start=1):
                 size = len(entry.batch.payload) + ENTRY_OVERHEAD_BYTES
                 refusal = None
                 if appender.validates_schemas(entry.topic_id):
                     refusal = await self._find_schema_error(entry, TRANSACTIONAL if name else 0)
-                await self._budget.take(size)
+                await self._inflight_bytes_budget.take(size)
                 try:
-                    await self._data.produce_budget.take(size, self._user)
+                    await self._data_plane.produce_budget.take(size, self._user)
                 except asyncio.CancelledError:
-                    self._budget.give_back(size)
+                    self._inflight_bytes_budget.give_back(size)
                     raise
-                self._results.expect_result()
+                self._result_sender.expect_result()
                 if self._transaction_gate is None:
                     self._append_or_refuse(entry, size, received_ms, 0, refusal)
                 else:
@@ -150,13 +152,13 @@ class _ProduceStream:
 
         The caller's permission and the batch's format are checked first, and may give the error instead.
         """
-        appender = self._data.appender
+        appender = self._data_plane.appender
         try:
             partition = self._partitions.find_leader(entry.topic_id, entry.batch.partition)
             draft = self._service.validator.validate(
                 entry.batch,
                 topic_id=entry.topic_id,
-                max_batch_bytes=appender.config_of(entry.topic_id).max_batch_bytes,
+                max_batch_bytes=appender.writable_config_of(entry.topic_id).max_batch_bytes,
                 allowed_flags=allowed_flags,
             )
             await appender.check_schemas(partition, draft)
@@ -164,7 +166,9 @@ class _ProduceStream:
             return refusal
         return None
 
-    def _on_batch_admitted(self, arrival: ReceivedBatch, refusal: StreamlogError | None) -> None:
+    def _on_batch_passed_transaction_gate(
+        self, arrival: ReceivedBatch, refusal: StreamlogError | None
+    ) -> None:
         entry, size_bytes, received_ms, name, _ = arrival
         self._append_or_refuse(
             entry, size_bytes, received_ms, TRANSACTIONAL if name else 0, refusal
@@ -205,8 +209,8 @@ class _ProduceStream:
     def _validate_and_append(
         self, partition: LocalPartition, entry: log_service_pb2.ProduceEntry, allowed_flags: int
     ) -> PendingAppend:
-        appender = self._data.appender
-        config = appender.config_of(entry.topic_id)
+        appender = self._data_plane.appender
+        config = appender.writable_config_of(entry.topic_id)
         draft = self._service.validator.validate(
             entry.batch,
             topic_id=entry.topic_id,
@@ -215,7 +219,9 @@ class _ProduceStream:
             allowed_flags=allowed_flags,
         )
         expected = entry.expected_end_offset if entry.HasField("expected_end_offset") else None
-        holder = topic_holder(entry.topic_id) if self._is_from_record_service else self._user
+        holder = (
+            quota_owner_for_topic(entry.topic_id) if self._is_from_record_service else self._user
+        )
         return appender.append(
             partition, draft, config, expected_end_offset=expected, id_holder=holder
         )
@@ -236,10 +242,10 @@ class _ProduceStream:
         queue = self._unanswered_by_partition[key]
         while queue and queue[0].pending.is_settled:
             head = queue.popleft()
-            self._results.add(self._build_result(head))
-            self._data.counters.produce_ms.add(now_ms - head.received_ms)
-            self._budget.give_back(head.size_bytes)
-            self._data.produce_budget.give_back(head.size_bytes, self._user)
+            self._result_sender.add(self._build_result(head))
+            self._data_plane.counters.produce_latency_ms.add(now_ms - head.received_ms)
+            self._inflight_bytes_budget.give_back(head.size_bytes)
+            self._data_plane.produce_budget.give_back(head.size_bytes, self._user)
         if not queue:
             del self._unanswered_by_partition[key]
 
@@ -252,7 +258,7 @@ class _ProduceStream:
             result.log_start_offset = partition.start
         if batch.pending.error is not None:
             error = self._to_client_error(partition, batch.pending.error)
-            self._data.counters.count_error("LogService/Produce", error.reason.name)
+            self._data_plane.counters.count_error("LogService/Produce", error.reason.name)
             result.error.CopyFrom(to_proto(error))
         else:
             result.base_offset = append.base_offset

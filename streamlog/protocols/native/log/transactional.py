@@ -59,7 +59,7 @@ class TransactionalBatchGate:
         accept: Callable[[ReceivedBatch, StreamlogError | None], None],
     ) -> None:
         self._call = call
-        self._writes = writes
+        self._transactional_writes = writes
         self._accept = accept
         self._appender = data.appender
         self._partitions = data.partitions.for_call(call)
@@ -76,7 +76,7 @@ class TransactionalBatchGate:
             waiting.append(arrival)
             return
         try:
-            admission = self._needed_admission(arrival)
+            admission = self._partition_to_add_to_transaction(arrival)
         except StreamlogError as refusal:
             self._accept(arrival, refusal)
             return
@@ -84,7 +84,7 @@ class TransactionalBatchGate:
             self._accept(arrival, None)
         else:
             self._waiting_batches[key] = deque([arrival])
-            self._tasks.start(self._admit_waiting(key), "admission to a transaction")
+            self._tasks.start(self._process_waiting_batches(key), "admission to a transaction")
 
     def abandon(self) -> list[ReceivedBatch]:
         """Remove and return all queued batches because the stream has ended. None will be appended."""
@@ -99,17 +99,17 @@ class TransactionalBatchGate:
         """
         await self._tasks.stop()
 
-    async def _admit_waiting(self, key: PartitionId) -> None:
+    async def _process_waiting_batches(self, key: PartitionId) -> None:
         waiting = self._waiting_batches[key]
         refused: tuple[TransactionWriter, StreamlogError] | None = None
         while waiting:
             refusal = None
             try:
-                if (admission := self._needed_admission(waiting[0])) is not None:
+                if (admission := self._partition_to_add_to_transaction(waiting[0])) is not None:
                     partition, writer = admission
                     # The batches behind a refused one share its answer, which may have been slow.
                     if refused is None or refused[0] != writer:
-                        refused = await self._request_admission(partition, writer)
+                        refused = await self._add_partition_to_transaction(partition, writer)
                     refusal = refused[1] if refused is not None else None
             except StreamlogError as error:
                 refusal = error
@@ -118,16 +118,16 @@ class TransactionalBatchGate:
             self._accept(waiting.popleft(), refusal)
         del self._waiting_batches[key]
 
-    async def _request_admission(
+    async def _add_partition_to_transaction(
         self, partition: LocalPartition, writer: TransactionWriter
     ) -> tuple[TransactionWriter, StreamlogError] | None:
         try:
-            await self._writes.admit(partition, writer)
+            await self._transactional_writes.admit(partition, writer)
         except (StreamlogError, ReplicationError, TimeoutError) as error:
             return writer, self._partitions.to_client_error(partition, error)
         return None
 
-    def _needed_admission(
+    def _partition_to_add_to_transaction(
         self, arrival: ReceivedBatch
     ) -> tuple[LocalPartition, TransactionWriter] | None:
         """Return the partition and the producer if the partition must first be added to the transaction.
@@ -146,7 +146,7 @@ class TransactionalBatchGate:
         partition = self._partitions.find_leader(entry.topic_id, batch.partition)
         if partition.transactions.is_open(name, batch.producer_id, batch.producer_epoch):
             return None
-        self._appender.config_of(entry.topic_id)  # This refuses internal topics.
+        self._appender.writable_config_of(entry.topic_id)  # This refuses internal topics.
         producer = Producer(batch.producer_id, batch.producer_epoch)
         return partition, TransactionWriter(name, producer, adds_itself=True)
 

@@ -48,7 +48,7 @@ async def trim_partitions(
         except StreamlogError as error:
             blank.error.CopyFrom(to_proto(error))
             return blank
-        is_exact = view.has_version(VERSION_WITH_COMPACTION)
+        is_exact = view.has_cluster_version(VERSION_WITH_COMPACTION)
         return await answer_from_local_leader(
             partitions,
             blank,

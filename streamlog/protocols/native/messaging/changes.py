@@ -17,7 +17,7 @@ from streamlog.model.messaging.values import Table
 from streamlog.v1 import messaging_service_pb2 as pb
 
 
-def check_kind(field: str, kind: str, *allowed: str) -> None:
+def check_binding_endpoint_kind(field: str, kind: str, *allowed: str) -> None:
     """Raise INVALID_REQUEST unless a binding's source or destination has one of the allowed kinds."""
     if kind not in allowed:
         why = f"{field} is {kind[:100]!r}, but must be one of {', '.join(allowed)}"
@@ -28,27 +28,33 @@ class MessagingChangeHandler:
     """Serves the MessagingService methods that change virtual hosts, exchanges, queues and bindings."""
 
     def __init__(self, core: MessagingCore) -> None:
-        self._core = core
+        self._messaging_core = core
 
     async def create_vhost(
         self, call: IncomingCall, request: pb.CreateVirtualHostRequest
     ) -> pb.CreateVirtualHostResponse:
         """Create a virtual host, and report whether it is new."""
-        created = await VirtualHostOperations(self._core, call, request.vhost).create_vhost()
+        created = await VirtualHostOperations(
+            self._messaging_core, call, request.vhost
+        ).create_vhost()
         return pb.CreateVirtualHostResponse(created=created)
 
     async def delete_vhost(
         self, call: IncomingCall, request: pb.DeleteVirtualHostRequest
     ) -> pb.DeleteVirtualHostResponse:
         """Delete a virtual host, and report whether it existed."""
-        deleted = await VirtualHostOperations(self._core, call, request.vhost).delete_vhost()
+        deleted = await VirtualHostOperations(
+            self._messaging_core, call, request.vhost
+        ).delete_vhost()
         return pb.DeleteVirtualHostResponse(deleted=deleted)
 
     async def declare_exchange(
         self, call: IncomingCall, request: pb.DeclareExchangeRequest
     ) -> pb.DeclareExchangeResponse:
         """Create an exchange unless it exists, and report whether it is new."""
-        created = await VirtualHostOperations(self._core, call, request.vhost).declare_exchange(
+        created = await VirtualHostOperations(
+            self._messaging_core, call, request.vhost
+        ).declare_exchange(
             request.name,
             request.type,
             durable=request.durable,
@@ -62,7 +68,7 @@ class MessagingChangeHandler:
         self, call: IncomingCall, request: pb.DeleteExchangeRequest
     ) -> pb.DeleteExchangeResponse:
         """Delete an exchange, and report whether it existed."""
-        definitions = VirtualHostOperations(self._core, call, request.vhost)
+        definitions = VirtualHostOperations(self._messaging_core, call, request.vhost)
         deleted = await definitions.delete_exchange(request.name, if_unused=request.if_unused)
         return pb.DeleteExchangeResponse(deleted=deleted)
 
@@ -71,7 +77,7 @@ class MessagingChangeHandler:
     ) -> pb.DeclareMessagingQueueResponse:
         """Create a queue unless it exists, and report whether it is new."""
         name = request.name
-        definitions = VirtualHostOperations(self._core, call, request.vhost)
+        definitions = VirtualHostOperations(self._messaging_core, call, request.vhost)
         if not name or name.startswith(names.RESERVED_PREFIXES):
             raise StreamlogError(
                 Reason.RESOURCE_RESERVED,
@@ -80,7 +86,7 @@ class MessagingChangeHandler:
             )
         arguments = parse_arguments(request.arguments_json)
         definitions.guard.check("declare", QUEUE, name)  # The next line may create the catalog.
-        existed = (request.vhost, name) in (await self._core.current_topology()).queues
+        existed = (request.vhost, name) in (await self._messaging_core.current_topology()).queues
         await definitions.declare_queue(
             name, durable=request.durable, auto_delete=request.auto_delete, arguments=arguments
         )
@@ -90,25 +96,25 @@ class MessagingChangeHandler:
         self, call: IncomingCall, request: pb.PurgeMessagingQueueRequest
     ) -> pb.PurgeMessagingQueueResponse:
         """Remove a queue's waiting messages, and report how many were removed."""
-        messages = await VirtualHostOperations(self._core, call, request.vhost).purge_queue(
-            request.name
-        )
+        messages = await VirtualHostOperations(
+            self._messaging_core, call, request.vhost
+        ).purge_queue(request.name)
         return pb.PurgeMessagingQueueResponse(messages=messages)
 
     async def delete_queue(
         self, call: IncomingCall, request: pb.DeleteMessagingQueueRequest
     ) -> pb.DeleteMessagingQueueResponse:
         """Delete a queue, and report how many messages it had."""
-        messages = await VirtualHostOperations(self._core, call, request.vhost).delete_queue(
-            request.name, if_unused=request.if_unused, if_empty=request.if_empty
-        )
+        messages = await VirtualHostOperations(
+            self._messaging_core, call, request.vhost
+        ).delete_queue(request.name, if_unused=request.if_unused, if_empty=request.if_empty)
         return pb.DeleteMessagingQueueResponse(messages=messages)
 
     async def bind(
         self, call: IncomingCall, request: pb.DeclareBindingRequest
     ) -> pb.DeclareBindingResponse:
         """Create a binding unless it exists, and report whether it is new."""
-        definitions = VirtualHostOperations(self._core, call, request.binding.vhost)
+        definitions = VirtualHostOperations(self._messaging_core, call, request.binding.vhost)
         return pb.DeclareBindingResponse(
             created=await definitions.bind(*_binding_arguments(request.binding))
         )
@@ -117,7 +123,7 @@ class MessagingChangeHandler:
         self, call: IncomingCall, request: pb.DeleteBindingRequest
     ) -> pb.DeleteBindingResponse:
         """Delete a binding, and report whether it existed."""
-        definitions = VirtualHostOperations(self._core, call, request.binding.vhost)
+        definitions = VirtualHostOperations(self._messaging_core, call, request.binding.vhost)
         return pb.DeleteBindingResponse(
             deleted=await definitions.unbind(*_binding_arguments(request.binding))
         )
@@ -125,8 +131,10 @@ class MessagingChangeHandler:
 
 def _binding_arguments(binding: pb.BindingDefinition) -> tuple[str, str, str, str, Table]:
     """Validate a binding, and return it as the arguments of `VirtualHostOperations.bind`."""
-    check_kind("source_kind", binding.source_kind, EXCHANGE, TOPIC)
-    check_kind("destination_kind", kind := binding.destination_kind, QUEUE, EXCHANGE, TOPIC)
+    check_binding_endpoint_kind("source_kind", binding.source_kind, EXCHANGE, TOPIC)
+    check_binding_endpoint_kind(
+        "destination_kind", kind := binding.destination_kind, QUEUE, EXCHANGE, TOPIC
+    )
     source = binding.source
     if binding.source_kind == TOPIC:
         source = names.TOPIC_PREFIX + source

@@ -32,8 +32,8 @@ from streamlog.model.messaging.entries import (
 )
 from streamlog.partitions.leader_calls import leader_unavailable_error
 from streamlog.protocols.native.messaging import problems
-from streamlog.protocols.native.messaging.changes import check_kind
-from streamlog.protocols.native.messaging.local import connection_id, describe_permission_check
+from streamlog.protocols.native.messaging.changes import check_binding_endpoint_kind
+from streamlog.protocols.native.messaging.local import build_visibility_check, connection_id
 from streamlog.protocols.native.messaging.nodes import ANSWER_TIMEOUT_MS, ClusterInspector
 from streamlog.protocols.native.messaging.pages import SortKey, build_page, iterate_with_pauses
 from streamlog.v1 import messaging_service_pb2 as pb
@@ -50,14 +50,14 @@ class MessagingListHandler:
     """Serves the MessagingService methods that list virtual hosts, exchanges, queues and bindings."""
 
     def __init__(self, core: MessagingCore, nodes: ClusterInspector) -> None:
-        self._core = core
+        self._messaging_core = core
         self._view = core.view
         self._inspector = nodes
 
     async def _current_topology(self, vhost: str = "") -> Topology:
         names.check_name("virtual host", vhost)
-        mirror = self._core.mirror
-        exists = await self._core.catalog_replicas.topic.find_existing()
+        mirror = self._messaging_core.mirror
+        exists = await self._messaging_core.catalog_replicas.topic.find_existing()
         if exists and not await mirror.changes.wait_until(
             lambda: mirror.is_current, CATALOG_WAIT_S
         ):
@@ -91,7 +91,7 @@ class MessagingListHandler:
             if isinstance(each, CatalogQueue) and each.forward_to:
                 if each.source_topic:
                     counts[each.vhost, CatalogBinding] += 1
-            elif not _is_hub_binding(each):
+            elif not _is_mqtt_subscription_binding(each):
                 counts[each[0], type(each)] += 1  # A counted entry's first field is its vhost.
 
         def describe(name: str) -> pb.VirtualHostSummary:
@@ -110,7 +110,7 @@ class MessagingListHandler:
     ) -> pb.ListExchangesResponse:
         """Return one page of the exchanges that the caller may see, with any problems that they have."""
         topology = await self._current_topology(request.vhost)
-        may_describe = describe_permission_check(self._view, owner_of(call))
+        may_describe = build_visibility_check(self._view, owner_of(call))
         forwarding: list[tuple[CatalogQueue, pb.ExchangeSummary]] = []
 
         def describe(key: tuple[str, str]) -> pb.ExchangeSummary | None:
@@ -133,7 +133,7 @@ class MessagingListHandler:
             if each.name == names.TOPIC_EXCHANGE:
                 summary.bindings -= len(topology.dependent_keys(SUBSCRIBERS, each.vhost, ""))
                 forwarding.extend(
-                    (queue, summary) for queue in _user_delay_queues(topology, key[0])
+                    (queue, summary) for queue in _delayed_message_queues(topology, key[0])
                 )
             if delays := topology.queues.get((each.vhost, names.forwarding_queue_name(each.name))):
                 forwarding.append((delays, summary))
@@ -147,10 +147,12 @@ class MessagingListHandler:
             for name in names.BUILT_IN_EXCHANGES
             if name
         ]
-        rows = await _matching_rows([*built_in, *topology.exchanges], request.vhost, request.name)
+        rows = await _filter_by_vhost_and_name(
+            [*built_in, *topology.exchanges], request.vhost, request.name
+        )
         page, token = await build_page(request, rows, describe)
         await asyncio.gather(
-            self._add_problems_of_hosts(forwarding), self._add_delayed_counts(forwarding)
+            self._add_forwarding_queue_problems(forwarding), self._add_delayed_counts(forwarding)
         )
         return pb.ListExchangesResponse(exchanges=page, next_page_token=token)
 
@@ -159,7 +161,7 @@ class MessagingListHandler:
     ) -> pb.ListMessagingQueuesResponse:
         """Return one page of the queues that the caller may see, with their message counts."""
         topology = await self._current_topology(request.vhost)
-        may_describe = describe_permission_check(self._view, owner_of(call))
+        may_describe = build_visibility_check(self._view, owner_of(call))
         listed: list[CatalogQueue] = []
 
         def describe(key: tuple[str, str]) -> pb.MessagingQueueSummary | None:
@@ -179,11 +181,11 @@ class MessagingListHandler:
                 problems=problems.queue_problems(self._view, topology, each),
             )
 
-        rows = await _matching_rows(list(topology.queues), request.vhost, request.name)
+        rows = await _filter_by_vhost_and_name(list(topology.queues), request.vhost, request.name)
         page, token = await build_page(request, rows, describe)
         for summary, state in zip(page, await self._inspector.queue_states(listed), strict=True):
             summary.MergeFrom(state)
-            problems.merge_repeated(summary.problems)
+            problems.merge_duplicate_problems(summary.problems)
         return pb.ListMessagingQueuesResponse(queues=page, next_page_token=token)
 
     async def list_bindings(
@@ -194,9 +196,9 @@ class MessagingListHandler:
         kind = request.kind
         name = request.name
         if kind:
-            check_kind("kind", kind, EXCHANGE, QUEUE, TOPIC)
+            check_binding_endpoint_kind("kind", kind, EXCHANGE, QUEUE, TOPIC)
         topology = await self._current_topology(vhost)
-        may_describe = describe_permission_check(self._view, owner_of(call))
+        may_describe = build_visibility_check(self._view, owner_of(call))
         forwarding: list[_ForwardingQueueSummary] = []
 
         def describe(entry: CatalogBinding | CatalogQueue) -> pb.BindingSummary | None:
@@ -214,7 +216,7 @@ class MessagingListHandler:
 
         rows: list[tuple[SortKey, CatalogBinding | CatalogQueue]] = []
         async for each in iterate_with_pauses(topology.entries.values()):
-            if _is_hub_binding(each):
+            if _is_mqtt_subscription_binding(each):
                 continue
             if isinstance(each, CatalogBinding) or (
                 isinstance(each, CatalogQueue) and each.source_topic
@@ -226,7 +228,7 @@ class MessagingListHandler:
                 if has_end and vhost in ("", each.vhost):
                     rows.append((key, each))
         page, token = await build_page(request, rows, describe)
-        await self._add_problems_of_hosts(forwarding)
+        await self._add_forwarding_queue_problems(forwarding)
         return pb.ListBindingsResponse(bindings=page, next_page_token=token)
 
     async def _add_delayed_counts(
@@ -241,21 +243,23 @@ class MessagingListHandler:
         async def count() -> None:
             for queue, summary in remaining:
                 with suppress(StreamlogError):
-                    delayed = await self._core.count_scheduled(queue.stored_name)
+                    delayed = await self._messaging_core.count_scheduled(queue.stored_name)
                     summary.delayed += delayed
 
         with suppress(TimeoutError):
             async with asyncio.timeout(ANSWER_TIMEOUT_MS / 1_000):
                 await asyncio.gather(*(count() for _ in exchanges[:CONCURRENT_COUNTS_MAX]))
 
-    async def _add_problems_of_hosts(self, forwarding: Sequence[_ForwardingQueueSummary]) -> None:
+    async def _add_forwarding_queue_problems(
+        self, forwarding: Sequence[_ForwardingQueueSummary]
+    ) -> None:
         states = await self._inspector.queue_states([queue for queue, _ in forwarding])
         for (_, summary), state in zip(forwarding, states, strict=True):
             summary.problems.update(state.problems)
-            problems.merge_repeated(summary.problems)
+            problems.merge_duplicate_problems(summary.problems)
 
 
-async def _matching_rows(
+async def _filter_by_vhost_and_name(
     keys: list[tuple[str, str]], vhost: str, name: str
 ) -> list[tuple[SortKey, tuple[str, str]]]:
     return [
@@ -265,7 +269,7 @@ async def _matching_rows(
     ]
 
 
-def _user_delay_queues(topology: Topology, vhost: str) -> list[CatalogQueue]:
+def _delayed_message_queues(topology: Topology, vhost: str) -> list[CatalogQueue]:
     """Return the internal queues that hold a virtual host's delayed STOMP and JMS messages.
 
     Listings show their counts and problems under the exchange `amq.topic`.
@@ -278,7 +282,7 @@ def _user_delay_queues(topology: Topology, vhost: str) -> list[CatalogQueue]:
     ]
 
 
-def _is_hub_binding(entry: CatalogEntry) -> bool:
+def _is_mqtt_subscription_binding(entry: CatalogEntry) -> bool:
     return isinstance(entry, CatalogBinding) and entry.kind == SUBSCRIBERS
 
 

@@ -49,7 +49,7 @@ def node_sort_key(node_id: int) -> str:
     return f"{node_id:010}"
 
 
-def describe_permission_check(
+def build_visibility_check(
     view: ClusterView, caller: Owner | None
 ) -> Callable[[str, str, str], bool]:
     """Return a function that says whether the caller may describe an exchange, a queue or a topic.
@@ -72,7 +72,7 @@ class LocalInspector:
     """
 
     def __init__(self, messaging: MessagingRuntime) -> None:
-        self._core = messaging.core
+        self._messaging_core = messaging.core
         self._sessions = messaging.sessions
         self.node_id = messaging.core.mirror.caller.node
 
@@ -92,7 +92,7 @@ class LocalInspector:
         )
 
     def _describe_queue(self, stored_name: str) -> pb.MessagingQueueSummary:
-        hosts = self._core.hosts
+        hosts = self._messaging_core.hosts
         host = hosts.running.get(stored_name)
         if host is None or host.has_ended or (backlog := host.backlog) is None:
             why = hosts.failures.get(stored_name, "it has not started yet")
@@ -126,13 +126,13 @@ class LocalInspector:
             )
         return pb.MessagingQueueSummary(
             ready=host.ready_count,
-            unacknowledged=sum(len(each.unsettled_receipts) for each in host.attachments)
+            unacknowledged=sum(len(each.unsettled_receipts) for each in host.attached_links)
             + len(backlog.to_forward),
             consumers=len(host.consumers.all),
             problems=problems,
         )
 
-    def _sessions_in(self, vhost: str) -> list[MessagingSession]:
+    def _sessions_in_vhost(self, vhost: str) -> list[MessagingSession]:
         return [each for each in self._sessions.values() if vhost in ("", each.vhost)]
 
     def _sort_key(self, number: int) -> SortKey:
@@ -143,7 +143,7 @@ class LocalInspector:
     ) -> pb.ListConnectionsResponse:
         rows = [
             (self._sort_key(e.id), e)
-            async for e in iterate_with_pauses(self._sessions_in(request.vhost))
+            async for e in iterate_with_pauses(self._sessions_in_vhost(request.vhost))
         ]
         page, token = await build_page(request, rows, self._describe_connection)
         return pb.ListConnectionsResponse(connections=page, next_page_token=token)
@@ -167,18 +167,18 @@ class LocalInspector:
         if session.hub_connection is not None:
             summary.unacknowledged += len(session.hub_connection.in_flight)
         if (since_ms := session.flow.blocked_since_ms) is not None:
-            summary.blocked_ms = int(self._core.clock.monotonic_ms() - since_ms)
+            summary.blocked_ms = int(self._messaging_core.clock.monotonic_ms() - since_ms)
             summary.blocked_reason = session.flow.why_blocked()
         return summary
 
     async def _list_consumers(
         self, request: pb.ListConsumersRequest, caller: Owner
     ) -> pb.ListConsumersResponse:
-        may_describe = describe_permission_check(self._core.view, caller)
+        may_describe = build_visibility_check(self._messaging_core.view, caller)
 
         def describe(row: tuple[MessagingSession, ChannelConsumer]) -> pb.ConsumerSummary | None:
             session, consumer = row
-            queue = _public_queue_name(consumer)
+            queue = _queue_name_for_listing(consumer)
             kind = NATIVE_QUEUE if queue.startswith(names.NATIVE_PREFIX) else QUEUE
             if not may_describe(session.vhost, kind, queue.removeprefix(names.NATIVE_PREFIX)):
                 return None
@@ -195,14 +195,14 @@ class LocalInspector:
                 priority=consumer.registration.priority,
             )
 
-        sessions = self._sessions_in(request.vhost)
+        sessions = self._sessions_in_vhost(request.vhost)
         found = (
             (s, each) for s in sessions for channel in s.channels for each in channel.consumers
         )
         rows = [
             (self._sort_key(consumer.registration.id), (session, consumer))
             async for session, consumer in iterate_with_pauses(found)
-            if request.queue in ("", _public_queue_name(consumer))
+            if request.queue in ("", _queue_name_for_listing(consumer))
         ]
         page, token = await build_page(request, rows, describe)
         return pb.ListConsumersResponse(consumers=page, next_page_token=token)
@@ -214,7 +214,7 @@ class LocalInspector:
         return pb.CloseConnectionResponse(closed=session is not None)
 
 
-def _public_queue_name(consumer: ChannelConsumer) -> str:
+def _queue_name_for_listing(consumer: ChannelConsumer) -> str:
     """Return the name of a consumer's queue for a listing.
 
     A direct reply-to queue is shown without its unique suffix, because anyone who knew the full name

@@ -45,8 +45,8 @@ class MqttService:
     """
 
     def __init__(self, core: MessagingCore, calls: PartitionLeaderCalls) -> None:
-        self._core = core
-        self._running_hub_at = core.hub_runner.running_hub
+        self._messaging_core = core
+        self._get_hub_of_partition = core.hub_runner.running_hub
         calls.register("DescribeMqtt", pb.DescribeMqttRequest, self._describe_hub)
         calls.register("ListMqttSessions", pb.ListMqttSessionsRequest, self._list_sessions)
         calls.register("DeleteMqttSession", pb.DeleteMqttSessionRequest, self._delete_session)
@@ -70,13 +70,15 @@ class MqttService:
 
     async def _forward_to_hubs(self, method: str, call: IncomingCall, request: Any) -> Message:
         _validate_request(call, request)
-        self._core.require_version("MQTT sessions and retained messages", VERSION_WITH_MQTT)
+        self._messaging_core.require_version(
+            "MQTT sessions and retained messages", VERSION_WITH_MQTT
+        )
         response: type[Message] = getattr(pb, f"{method}Response")
-        topic = await self._core.catalog_replicas.topic.find_existing()
+        topic = await self._messaging_core.catalog_replicas.topic.find_existing()
         if topic is None:
             self._check_vhost(getattr(request, "vhost", ""))
             return response()
-        hub_clients = self._core.hub_clients
+        hub_clients = self._messaging_core.hub_clients
 
         async def ask(hubs: Iterable[int]) -> list[Any]:
             return [
@@ -105,29 +107,31 @@ class MqttService:
 
     def _check_vhost(self, vhost: str) -> None:
         if vhost:
-            self._core.mirror.topology.require_vhost(vhost)
+            self._messaging_core.mirror.topology.require_vhost(vhost)
 
     # These run at a hub's node.
 
     async def _describe_hub(self, partition: LocalPartition, _: pb.DescribeMqttRequest) -> Message:
         return inspection.describe_hub(
-            self._running_hub_at(partition), self._core.clock.monotonic_ms()
+            self._get_hub_of_partition(partition), self._messaging_core.clock.monotonic_ms()
         )
 
     async def _list_sessions(
         self, partition: LocalPartition, request: pb.ListMqttSessionsRequest
     ) -> Message:
-        state = self._running_hub_at(partition).state
+        state = self._get_hub_of_partition(partition).state
         after = parse_page_token(request.page_token)
         self._check_vhost(request.vhost)
-        found = inspection.list_session_summaries(state, self._core.mirror.topology, request, after)
+        found = inspection.list_session_summaries(
+            state, self._messaging_core.mirror.topology, request, after
+        )
         page, token = await _take_page(request, found)
         return pb.ListMqttSessionsResponse(sessions=page, next_page_token=token)
 
     async def _delete_session(
         self, partition: LocalPartition, request: pb.DeleteMqttSessionRequest
     ) -> Message:
-        hub = self._running_hub_at(partition)
+        hub = self._get_hub_of_partition(partition)
         why = leader_unavailable_error("an operator has deleted the session")
         self._check_vhost(request.vhost)
         found = hub.state.by_vhost.get(request.vhost, {}).get((request.user, request.client_id))
@@ -140,14 +144,14 @@ class MqttService:
         request: pb.ListRetainedMessagesRequest,
         caller: Owner | None,
     ) -> Message:
-        state = self._running_hub_at(partition).state
+        state = self._get_hub_of_partition(partition).state
         pattern = pattern_of_filter(request.topic_filter)
         self._check_vhost(request.vhost)
 
         def may_read(vhost: str, key: str) -> bool:
             right, name = required_permission(vhost, "take from", ROUTING_KEY, key)
             return not why_owner_denied(
-                self._core.view, caller, right.operation, right.resource_type, name
+                self._messaging_core.view, caller, right.operation, right.resource_type, name
             )
 
         rows = inspection.list_retained(
@@ -164,7 +168,7 @@ class MqttService:
     async def _delete_retained(
         self, partition: LocalPartition, request: pb.DeleteRetainedMessagesRequest
     ) -> Message:
-        hub = self._running_hub_at(partition)
+        hub = self._get_hub_of_partition(partition)
         pattern = pattern_of_filter(request.topic_filter)
         self._check_vhost(request.vhost)
         found = [

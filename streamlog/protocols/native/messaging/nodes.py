@@ -52,25 +52,27 @@ class ClusterInspector:
         calls: PartitionLeaderCalls,
         network: Network,
     ) -> None:
-        self._local = local
+        self._local_inspector = local
         self._view = view
         self._raft = raft
         self._calls = calls
-        self._channels = PeerChannels(network, SERVICE)
+        self._peer_channels = PeerChannels(network, SERVICE)
 
     async def close(self) -> None:
         """Close the gRPC channels to the other nodes."""
-        await self._channels.close()
+        await self._peer_channels.close()
 
     async def _inspect_node(self, node_id: int, request: InspectRequest) -> InspectResponse | None:
-        if node_id == self._local.node_id:
-            return await self._local.inspect(request)
+        if node_id == self._local_inspector.node_id:
+            return await self._local_inspector.inspect(request)
         address = self._view.address_of(NodeId(node_id))
         data = request.SerializeToString()
         if address is None or node_id not in self._raft.live_nodes():
             return None
         try:
-            answer = await self._channels.call(address, "Inspect", data, ANSWER_TIMEOUT_MS, node_id)
+            answer = await self._peer_channels.call(
+                address, "Inspect", data, ANSWER_TIMEOUT_MS, node_id
+            )
         except (CallFailed, StreamlogError):
             return None
         return parse(InspectResponse, answer)
@@ -115,25 +117,25 @@ class ClusterInspector:
         self, request: pb.ListConnectionsRequest
     ) -> pb.ListConnectionsResponse:
         """Return one page of the cluster's messaging connections. Each page comes from one node."""
-        if not (nodes := self._remaining_nodes(request)):
+        if not (nodes := self._nodes_left_to_list(request)):
             return pb.ListConnectionsResponse()
         answer = await self._inspect_node(nodes[0], InspectRequest(connections=request))
         missing = pb.ListConnectionsResponse(unreachable_node_ids=nodes[:1])
-        return _with_next_node_token(answer.connections if answer else missing, nodes)
+        return _continue_paging_at_next_node(answer.connections if answer else missing, nodes)
 
     async def list_consumers(
         self, call: IncomingCall, request: pb.ListConsumersRequest
     ) -> pb.ListConsumersResponse:
         """Return one page of the queue consumers that the caller may see, all from one node."""
-        if not (nodes := self._remaining_nodes(request)):
+        if not (nodes := self._nodes_left_to_list(request)):
             return pb.ListConsumersResponse()
         answer = await self._inspect_node(
             nodes[0], InspectRequest(consumers=request, caller=owner_of(call))
         )
         missing = pb.ListConsumersResponse(unreachable_node_ids=nodes[:1])
-        return _with_next_node_token(answer.consumers if answer else missing, nodes)
+        return _continue_paging_at_next_node(answer.consumers if answer else missing, nodes)
 
-    def _remaining_nodes(self, request: PageRequest) -> list[int]:
+    def _nodes_left_to_list(self, request: PageRequest) -> list[int]:
         """Return the ids of the nodes that a paged listing has yet to cover, starting at its token."""
         effective_page_size(request.page_size, PAGE_SIZE_MAX)
         first = parse_page_token(request.page_token)[:1]
@@ -159,7 +161,7 @@ class ClusterInspector:
         return answer.close
 
 
-def _with_next_node_token(page: PageT, nodes: Sequence[int]) -> PageT:
+def _continue_paging_at_next_node(page: PageT, nodes: Sequence[int]) -> PageT:
     """If this is a node's last page and more nodes follow, point its page token at the next node."""
     if not page.next_page_token and len(nodes) > 1:
         page.next_page_token = to_page_token((node_sort_key(nodes[1]),))

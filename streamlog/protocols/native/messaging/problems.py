@@ -9,7 +9,7 @@ from collections.abc import MutableMapping
 
 from streamlog.cluster.view import ClusterView
 from streamlog.messaging.catalog.topology import Topology
-from streamlog.messaging.guard import check_owner
+from streamlog.messaging.guard import check_owner_permission
 from streamlog.model.errors import StreamlogError
 from streamlog.model.messaging.arguments import exchange_options, queue_options
 from streamlog.model.messaging.entries import (
@@ -78,7 +78,7 @@ def binding_problems(view: ClusterView, entry: CatalogBinding | CatalogQueue) ->
     return found
 
 
-def merge_repeated(found: MutableMapping[str, str]) -> None:
+def merge_duplicate_problems(found: MutableMapping[str, str]) -> None:
     """Combine two reports of one problem: messages that wait because their owner lacks a permission.
 
     If `found` has both "not_forwarded" and "owner_denied", only the latter stays, with the message count.
@@ -117,7 +117,7 @@ def _owner_permission_problems(
     view: ClusterView, entry: CatalogBinding | CatalogQueue, *use: str
 ) -> dict[str, str]:
     try:
-        check_owner(view, entry, *use)
+        check_owner_permission(view, entry, *use)
     except StreamlogError as error:
         return {"owner_denied": error.message}
     return {}

@@ -26,20 +26,20 @@ class MessagingService:
         calls: PartitionLeaderCalls,
         network: Network,
     ) -> None:
-        self._core = messaging.core
+        self._messaging_core = messaging.core
         self._local_inspector = LocalInspector(messaging)
         self._cluster_inspector = ClusterInspector(
             self._local_inspector, messaging.core.view, raft, calls, network
         )
-        self._mqtt = MqttService(messaging.core, calls)
+        self._mqtt_service = MqttService(messaging.core, calls)
 
     def services(self, handlers: HandlerFactory) -> list[Service]:
         """Return MessagingService, MqttService and the nodes' internal InspectionService."""
         nodes = self._cluster_inspector
         unary = handlers.unary
         with_call = handlers.unary_with_call
-        lists = MessagingListHandler(self._core, nodes)
-        changes = MessagingChangeHandler(self._core)
+        lists = MessagingListHandler(self._messaging_core, nodes)
+        changes = MessagingChangeHandler(self._messaging_core)
         public = {
             "DescribeMessaging": unary(pb.DescribeMessagingRequest, lists.describe),
             "ListVirtualHosts": unary(pb.ListVirtualHostsRequest, lists.list_vhosts),
@@ -64,7 +64,7 @@ class MessagingService:
         inspect = unary(InspectRequest, self._local_inspector.inspect)
         return [
             Service("streamlog.v1.MessagingService", public, {}),
-            self._mqtt.service(handlers),
+            self._mqtt_service.service(handlers),
             Service(SERVICE, {"Inspect": inspect}, {}, nodes_only=True),
         ]
 

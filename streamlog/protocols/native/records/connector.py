@@ -43,13 +43,13 @@ class NodeConnector:
     ) -> None:
         """Create the connector. `is_local` returns whether an address belongs to this node."""
         self._network = network
-        self._is_local = is_local
-        self._methods = _LocalHandlers(services)
+        self._is_own_address = is_local
+        self._local_handlers = _LocalHandlers(services)
 
     def connect(self, address: str) -> TransportChannel:
         """Return a channel to the address `host:port`. Nothing is sent until the first call."""
-        if self._is_local(address):
-            return _LocalChannel(self._methods)
+        if self._is_own_address(address):
+            return _LocalChannel(self._local_handlers)
         return RemoteChannel(self._network.connect(address))
 
 
@@ -126,20 +126,20 @@ def _local_call(method: str) -> IncomingCall:
 
 class _LocalChannel:
     def __init__(self, methods: _LocalHandlers) -> None:
-        self._methods = methods
+        self._local_handlers = methods
         self._streams: dict[_LocalStream, None] = {}
 
     async def unary(self, method: str, request: bytes, timeout_ms: float) -> bytes:
         try:
             async with asyncio.timeout(timeout_ms / 1_000):
                 return await _await_translating_errors(
-                    self._methods.unary[method](_local_call(method), request)
+                    self._local_handlers.unary[method](_local_call(method), request)
                 )
         except TimeoutError:
             raise TransportError(StatusCode.DEADLINE_EXCEEDED, f"{method} took too long") from None
 
     def stream(self, method: str) -> TransportStream:
-        stream = _LocalStream(self._methods.streams[method], _local_call(method))
+        stream = _LocalStream(self._local_handlers.streams[method], _local_call(method))
         self._streams[stream] = None
         stream.task.add_done_callback(lambda _: self._streams.pop(stream, None))
         return stream

@@ -64,10 +64,10 @@ class PublishService:
         """Create the service. `buffer_bytes` is the size of the producer's buffer."""
         self.producer = producer
         self._view = view
-        self._schemas = schemas
+        self._schema_validator = schemas
         self.buffer_bytes = buffer_bytes
         self.stream_budget_bytes = stream_budget_bytes
-        self._users_budget = ByteBudget(limit_for_hard_maximum(buffer_bytes))
+        self._buffer_budget = ByteBudget(limit_for_hard_maximum(buffer_bytes))
 
     async def publish(self, call: IncomingCall, request: PublishRequest) -> PublishResponse:
         """Publish the records, and return their results in order once all are known."""
@@ -112,7 +112,7 @@ class PublishService:
             records = [request.records[index] for index in by_topic[name]]
             try:
                 call.permit.require(name)
-                errors = await self._schemas.find_invalid_records(topic, records)
+                errors = await self._schema_validator.find_invalid_records(topic, records)
             except StreamlogError as denial:
                 errors = dict.fromkeys(range(len(records)), denial)
             for at, error in errors.items():
@@ -130,19 +130,19 @@ class PublishService:
         if not (user := call.principal.user):
             return await self._send_to_producer(call, record, topic, on_result)
         size_bytes = record.ByteSize() + RECORD_OVERHEAD_BYTES
-        await self._users_budget.take(size_bytes, user)
+        await self._buffer_budget.take(size_bytes, user)
         try:
             await self._send_to_producer(
                 call, record, topic, partial(self._on_record_finished, size_bytes, user, on_result)
             )
         except asyncio.CancelledError:  # It was waiting, so the producer does not have the record.
-            self._users_budget.give_back(size_bytes, user)
+            self._buffer_budget.give_back(size_bytes, user)
             raise
 
     def _on_record_finished(
         self, size_bytes: int, user: str, on_result: OnResult, result: PublishResult
     ) -> None:
-        self._users_budget.give_back(size_bytes, user)
+        self._buffer_budget.give_back(size_bytes, user)
         on_result(result)
 
     async def _send_to_producer(
@@ -158,7 +158,7 @@ class PublishService:
             try:
                 call.permit.require(topic)
                 if not (has_key := record.HasField("key")):
-                    self._check_key_is_optional(topic)
+                    self._check_topic_allows_keyless_record(topic)
                 self.producer.send_nowait(
                     topic,
                     record.value if record.HasField("value") else None,
@@ -184,7 +184,7 @@ class PublishService:
                     PublishResult(id=record.id, error=self._invalid_record_error(record, error))
                 )
 
-    def _check_key_is_optional(self, name: str) -> None:
+    def _check_topic_allows_keyless_record(self, name: str) -> None:
         """Raise an error if the topic is compacted, and therefore needs a key in every record.
 
         The leader would otherwise reject the whole batch, which may include records of other callers.
@@ -209,7 +209,7 @@ class _PublishStream:
     def __init__(self, service: PublishService, stream: ServerStream) -> None:
         self._service = service
         self._call = stream.call
-        self._budget = ByteBudget(service.stream_budget_bytes)
+        self._inflight_bytes_budget = ByteBudget(service.stream_budget_bytes)
         self.results: ResultSender[PublishResult] = ResultSender(stream, PublishResponse)
 
     async def read_requests(self) -> None:
@@ -219,7 +219,7 @@ class _PublishStream:
             refused = await self._service.find_schema_violations(self._call, request)
             for index, record in enumerate(request.records):
                 size_bytes = len(record.value) + len(record.key) + RECORD_OVERHEAD_BYTES
-                await self._budget.take(size_bytes)
+                await self._inflight_bytes_budget.take(size_bytes)
                 self.results.expect_result()
                 if index in refused:
                     self._on_result(size_bytes, refused[index])
@@ -228,7 +228,7 @@ class _PublishStream:
                     await self._service.send_record(self._call, record, request.topic, on_result)
 
     def _on_result(self, size_bytes: int, result: PublishResult) -> None:
-        self._budget.give_back(size_bytes)
+        self._inflight_bytes_budget.give_back(size_bytes)
         self.results.add(result)
 
 

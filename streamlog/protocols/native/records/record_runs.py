@@ -39,11 +39,11 @@ class RecordRunReader:
         consists of one larger record exceeds it.
         """
         # A shared decompressor would be used by other tasks between two reads.
-        self._source: IO[bytes] | zstandard.ZstdDecompressionReader = (
+        self._decompressed_stream: IO[bytes] | zstandard.ZstdDecompressionReader = (
             BytesIO(payload) if codec == CODEC_NONE else new_decompressor().stream_reader(payload)
         )
         self._remaining_bytes = content_bytes
-        self._run_bytes = run_bytes
+        self._run_bytes_max = run_bytes
         self._buffer = b""
         self.records_read = 0
         """The number of records that have been read."""
@@ -53,7 +53,7 @@ class RecordRunReader:
 
         Return None at the end of the batch. Raises MalformedPayload.
         """
-        self._buffer += self._decompress(self._run_bytes - len(self._buffer))
+        self._buffer += self._decompress(self._run_bytes_max - len(self._buffer))
         ahead = self._buffer
         size = 0
         records = 0
@@ -84,12 +84,12 @@ class RecordRunReader:
             if not missing:
                 return
             await asyncio.sleep(0)
-            part = self._decompress(min(missing, self._run_bytes))
+            part = self._decompress(min(missing, self._run_bytes_max))
 
     def _decompress(self, size_bytes: int) -> bytes:
         size_bytes = min(size_bytes, self._remaining_bytes)
         try:
-            content = self._source.read(size_bytes) if size_bytes else b""
+            content = self._decompressed_stream.read(size_bytes) if size_bytes else b""
         except zstandard.ZstdError as error:
             raise MalformedPayload(f"the zstd frame does not decompress: {error}") from None
         if len(content) < size_bytes:

@@ -29,7 +29,7 @@ from replication.ports import ComputeWorker, ServerStream
 from streamlog.client.consume.consumer import StoredBatch
 from streamlog.client.consume.decoding import (
     checked_payload,
-    codec_of,
+    compression_codec_of,
     corrupt_batch_error,
     decompress_records,
 )
@@ -67,9 +67,9 @@ class SubscribeResponseSender:
         self._stream = stream
         self._decompressor = decompressor
         self._worker = worker
-        self._large_budget = large_budget
+        self._large_message_budget = large_budget
         self._message_bytes_max = message_bytes_max
-        self._records_bytes = min(
+        self._record_bytes_per_message_max = min(
             MESSAGE_RECORDS_BYTES_MAX, message_bytes_max - TRAILING_FIELDS_BYTES_MAX
         )
 
@@ -81,16 +81,19 @@ class SubscribeResponseSender:
         batch = stored.batch
         if batch.format_and_flags & CONTROL or not batch.record_count:
             return
-        if batch.uncompressed_bytes > self._records_bytes or batch.base_offset < stored.from_offset:
+        if (
+            batch.uncompressed_bytes > self._record_bytes_per_message_max
+            or batch.base_offset < stored.from_offset
+        ):
             try:
-                await self._send_split(stored)
+                await self._send_batch_in_parts(stored)
             except MalformedPayload as error:
                 raise corrupt_batch_error(batch, stored.topic, error) from None
         else:
             records = decompress_records(batch, stored.topic, self._decompressor)
             await self._stream.send(records + _encode_trailing_fields(stored, stored.end_offset))
 
-    async def _send_split(self, stored: StoredBatch) -> None:
+    async def _send_batch_in_parts(self, stored: StoredBatch) -> None:
         """Send a batch that is too large for one message, or begins before the requested offset.
 
         The records are sent in as many messages as needed, and those before that offset are skipped.
@@ -98,12 +101,15 @@ class SubscribeResponseSender:
         batch = stored.batch
         payload = checked_payload(batch, stored.topic)
         runs = RecordRunReader(
-            payload, codec_of(batch), batch.uncompressed_bytes, self._records_bytes
+            payload,
+            compression_codec_of(batch),
+            batch.uncompressed_bytes,
+            self._record_bytes_per_message_max,
         )
         base = batch.base_offset
         deltas: Sequence[int] = range(batch.record_count)
         if is_sparse(batch):
-            deltas = await self._worker.run(partial(_sparse_deltas, batch, payload))
+            deltas = await self._worker.run(partial(_decode_offset_deltas, batch, payload))
         unwanted = bisect_left(deltas, stored.from_offset - base)
         while runs.records_read < unwanted and (run := runs.peek_run(unwanted - runs.records_read)):
             async for _ in runs.read_run(run):
@@ -114,7 +120,7 @@ class SubscribeResponseSender:
                 raise self._record_too_large_error(
                     stored, base + deltas[runs.records_read], size_bytes
                 )
-            async with self._reserve_large_budget(size_bytes):
+            async with self._reserve_memory_if_large(size_bytes):
                 parts = [part async for part in runs.read_run(run)]
                 is_last = runs.records_read >= len(deltas)
                 end = stored.end_offset if is_last else base + deltas[runs.records_read - 1] + 1
@@ -125,11 +131,11 @@ class SubscribeResponseSender:
                 del message
 
     @asynccontextmanager
-    async def _reserve_large_budget(self, size_bytes: int) -> AsyncIterator[None]:
+    async def _reserve_memory_if_large(self, size_bytes: int) -> AsyncIterator[None]:
         if size_bytes <= MESSAGE_RECORDS_BYTES_MAX + TRAILING_FIELDS_BYTES_MAX:
             yield
             return
-        budget = self._large_budget
+        budget = self._large_message_budget
         user = self._stream.call.principal.user
         try:
             async with asyncio.timeout(BUDGET_WAIT_S_MAX):
@@ -167,12 +173,14 @@ class SubscribeResponseSender:
         )
 
 
-def _sparse_deltas(batch: RecordBatch, payload: bytes) -> Sequence[int]:
+def _decode_offset_deltas(batch: RecordBatch, payload: bytes) -> Sequence[int]:
     """Return each record's offset delta, for a batch whose offsets have gaps.
 
     The result is a compact array, because it stays in memory for as long as a slow subscriber reads.
     """
-    decoded = decode_payload(payload, codec_of(batch), batch.uncompressed_bytes, new_decompressor())
+    decoded = decode_payload(
+        payload, compression_codec_of(batch), batch.uncompressed_bytes, new_decompressor()
+    )
     return array("I", offset_deltas(batch, decoded.records))
 
 

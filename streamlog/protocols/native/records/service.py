@@ -86,7 +86,7 @@ class RecordService:
             ByteBudget(config.subscribe_buffer_bytes),
             config.subscribe_message_bytes,
         )
-        self.large_budget = self._subscribe_service.large_budget
+        self.large_message_budget = self._subscribe_service.large_message_budget
         """The budget for large messages to subscribers, exposed for inspection."""
         self._view = view
         self._tasks = Tasks(self._on_task_failed)
@@ -94,14 +94,14 @@ class RecordService:
     def _apply_settings(self, now: NodeConfig) -> None:
         self._publish_service.stream_budget_bytes = now.connection_inflight_bytes
         self._subscribe_service.message_bytes = now.subscribe_message_bytes
-        self.large_budget.set_limit(now.subscribe_buffer_bytes)
+        self.large_message_budget.set_limit(now.subscribe_buffer_bytes)
 
     def start(self) -> None:
         """Start keeping the internal producer's topic metadata up to date.
 
         The producer itself starts with the first record, so it costs nothing until somebody publishes.
         """
-        self._tasks.start(self._follow_topics())
+        self._tasks.start(self._refresh_metadata_on_changes())
 
     async def stop(self) -> None:
         """Stop the service and its producer.
@@ -124,7 +124,7 @@ class RecordService:
             },
         )
 
-    async def _follow_topics(self) -> None:
+    async def _refresh_metadata_on_changes(self) -> None:
         """Refresh the internal producer's metadata whenever the nodes or a topic change. Runs forever."""
         view = self._view
         while True:

@@ -55,26 +55,26 @@ class SubscribeService:
         self._view = view
         self._worker = worker
         self._decompressor = new_decompressor()
-        self.large_budget = large_budget
+        self.large_message_budget = large_budget
         """Bounds the large records that are being sent in messages of their own."""
         self.message_bytes = message_bytes
         """The largest message for a subscriber that sets no limit itself."""
-        self._subscriptions = SharedLimit(SUBSCRIPTIONS_MAX)
+        self._subscription_limit = SharedLimit(SUBSCRIPTIONS_MAX)
 
     @property
     def subscription_count(self) -> int:
         """The number of subscriptions that are being served."""
-        return self._subscriptions.used
+        return self._subscription_limit.used
 
     async def serve(self, stream: ServerStream) -> None:
         """Serve one Subscribe call, sending records until the client leaves or its range is read."""
-        subscriptions = self._subscriptions
+        subscriptions = self._subscription_limit
         user = stream.call.principal.user
         if not subscriptions.may_take(user):
             raise StreamlogError(
                 Reason.OVERLOADED,
                 f"{self.subscription_count} subscriptions are served by this node, at most {SUBSCRIPTIONS_MAX}"
-                f" are{subscriptions.explain_refusal(user)}: ask another node",
+                f" are{subscriptions.describe_user_share(user)}: ask another node",
                 retry_after_ms=1_000,
             )
         subscriptions.take(user)
@@ -109,7 +109,7 @@ class SubscribeService:
                 f"max_message_bytes is {message_bytes_max}; it must be {MESSAGE_BYTES_MIN} or more",
             )
         return SubscribeResponseSender(
-            stream, self._decompressor, self._worker, self.large_budget, message_bytes_max
+            stream, self._decompressor, self._worker, self.large_message_budget, message_bytes_max
         )
 
 
@@ -177,12 +177,12 @@ class _Subscription:
         try:
             async for stored in self._consumer.stored_batches():
                 await responses.send(stored)
-                if self._request.until_end and self._is_read_to_the_end(stored):
+                if self._request.until_end and self._has_reached_all_end_offsets(stored):
                     return
         except ClientError as error:
             raise to_streamlog_error(error) from error
 
-    def _is_read_to_the_end(self, stored: StoredBatch) -> bool:
+    def _has_reached_all_end_offsets(self, stored: StoredBatch) -> bool:
         pair = TopicPartition(stored.topic, stored.partition)
         end = self._remaining_end_offsets.get(pair)
         if end is not None and stored.end_offset >= end:

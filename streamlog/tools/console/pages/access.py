@@ -13,7 +13,7 @@ from streamlog.model.access.entries import ANY, AccessEntry, Quota, describe_res
 from streamlog.tools.console.visit import PageHandlers, PageVisit, RequestFields
 
 
-async def user_list(visit: PageVisit) -> Response:
+async def show_user_list(visit: PageVisit) -> Response:
     """Show the users. OpenID users and the wildcard user `*` appear if they have a role or a quota."""
     by_user: dict[str, dict[str, list[AccessEntry]]] = defaultdict(lambda: defaultdict(list))
     for entry in await visit.admin.describe_access():
@@ -24,7 +24,7 @@ async def user_list(visit: PageVisit) -> Response:
     return visit.page("users.html", users=visit.paged(found))
 
 
-async def acl_list(visit: PageVisit) -> Response:
+async def show_acl_list(visit: PageVisit) -> Response:
     """Show the ACLs. If the URL names a `user`, also show what that user may do with one resource."""
     query = visit.query
     entries = [each for each in await visit.admin.describe_access() if isinstance(each, Acl)]
@@ -82,7 +82,7 @@ async def add_acl(visit: PageVisit) -> Response:
     return _redirect_with_summary(visit, await visit.admin.alter_access(put=[acl]))
 
 
-async def remove_entry(visit: PageVisit) -> Response:
+async def remove_access_entry(visit: PageVisit) -> Response:
     """Delete the user, role membership, API key, quota or ACL that the form names.
 
     The node refuses a deletion that would lock the visitor out.
@@ -118,7 +118,7 @@ def _redirect_with_summary(visit: PageVisit, change: AccessChange) -> Response:
 
 PAGES: Final = {
     "/users": PageHandlers(
-        user_list, {"create": create_user, "role": add_role, "remove": remove_entry}
+        show_user_list, {"create": create_user, "role": add_role, "remove": remove_access_entry}
     ),
-    "/users/acls": PageHandlers(acl_list, {"add": add_acl, "remove": remove_entry}),
+    "/users/acls": PageHandlers(show_acl_list, {"add": add_acl, "remove": remove_access_entry}),
 }

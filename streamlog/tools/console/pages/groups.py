@@ -9,26 +9,26 @@ from starlette.responses import Response
 
 from streamlog.client import GroupDescription, TopicPartition
 from streamlog.client.operate.places import (
-    bounds_of,
     describe_out_of_range,
-    offsets_at,
+    fetch_partition_bounds,
     plan_offset_reset,
+    resolve_position_to_offsets,
 )
 from streamlog.model.text import format_count
 from streamlog.tools.console.charts import COUNT_SCALE, SECONDS_SCALE, build_chart, combine_series
-from streamlog.tools.console.cluster import lag_sort_key, lag_survey
+from streamlog.tools.console.cluster import lag_sort_key, query_group_lags
 from streamlog.tools.console.decoding import DecodedRecord
 from streamlog.tools.console.group_state import current_stall, group_badge
-from streamlog.tools.console.search import page_consumer, record_at
-from streamlog.tools.console.surveys import ConsoleSurvey
+from streamlog.tools.console.search import low_prefetch_consumer, record_at
+from streamlog.tools.console.surveys import BackgroundQuery
 from streamlog.tools.console.visit import PageHandlers, PageVisit
-from streamlog.tools.doctor.stalls import GroupStall, transaction_remark
+from streamlog.tools.doctor.stalls import GroupStall, describe_transaction_wait
 
 
-async def group_list(visit: PageVisit) -> Response:
+async def show_group_list(visit: PageVisit) -> Response:
     """List the consumer groups. By default, the one that is furthest behind comes first."""
     groups = visit.filter_by_search(await visit.admin.list_groups(), lambda group: group.name)
-    survey = await lag_survey(visit)
+    survey = await query_group_lags(visit)
     lags = survey.value or {}
     if visit.query["sort"] == "records":
         groups.sort(key=lambda group: lag_sort_key(lags.get(group.name))[1])
@@ -46,7 +46,7 @@ async def show_group(visit: PageVisit) -> Response:
     stall = current_stall(group)
     history, held = await asyncio.gather(
         visit.survey(("lag", name), lambda: visit.admin.metric_history(group=name)),
-        _read_held_record(visit, stall),
+        _read_unfinished_record(visit, stall),
     )
     charts = {
         title: build_chart({"Lag": combine_series(history.value or [], series, max)}, scale)
@@ -62,7 +62,7 @@ async def show_group(visit: PageVisit) -> Response:
         most=max((each.lag_records or 0 for each in partitions), default=0),
         stall=stall,
         state=group_badge(group, stall),
-        transaction_remark=transaction_remark(group),
+        transaction_remark=describe_transaction_wait(group),
         held=held,
         history=history,
         charts=charts,
@@ -104,9 +104,9 @@ async def reset_offsets(visit: PageVisit) -> Response:
     return visit.redirect_with_message(notice, "/group", group=name)
 
 
-async def _read_held_record(
+async def _read_unfinished_record(
     visit: PageVisit, stall: GroupStall
-) -> ConsoleSurvey[DecodedRecord | None] | None:
+) -> BackgroundQuery[DecodedRecord | None] | None:
     """Read, in the background, the record that a member of a stalled group is still processing.
 
     Return None if no member reports such a record, or if the first one reports a whole batch.
@@ -121,7 +121,7 @@ async def _read_held_record(
         record = await record_at(visit.client, pair, offsets)
         return None if record is None else await visit.new_decoder().opened(record)
 
-    return await visit.reading_survey(("held", pair, offsets), read)
+    return await visit.read_in_background(("held", pair, offsets), read)
 
 
 async def _planned_offset_changes(
@@ -138,9 +138,11 @@ async def _planned_offset_changes(
     ]
     if not pairs:
         raise ValueError("the group reads no such partition, and has no committed offset for it")
-    bounds = await bounds_of(visit.admin, pairs)
-    async with visit.read_slot():
-        wanted = await offsets_at(visit.admin, lambda: page_consumer(visit.client), place, bounds)
+    bounds = await fetch_partition_bounds(visit.admin, pairs)
+    async with visit.acquire_read_slot():
+        wanted = await resolve_position_to_offsets(
+            visit.admin, lambda: low_prefetch_consumer(visit.client), place, bounds
+        )
     if refused := describe_out_of_range(wanted, bounds):
         raise ValueError(f"out of range: offset {refused[0]}")
     rows = plan_offset_reset(group.partitions, bounds, wanted)
@@ -148,7 +150,7 @@ async def _planned_offset_changes(
 
 
 PAGES: Final = {
-    "/groups": PageHandlers(group_list),
+    "/groups": PageHandlers(show_group_list),
     "/group": PageHandlers(show_group),
     "/group/reset": PageHandlers(preview_reset, {"reset": reset_offsets}),
 }

@@ -26,7 +26,7 @@ _BINDING_FIELDS: Final = ("source", "source_kind", "destination", "destination_k
 # Queues.
 
 
-async def queue_list(visit: PageVisit) -> Response:
+async def show_queue_list(visit: PageVisit) -> Response:
     """List the queues of all virtual hosts."""
     survey = await visit.survey("messaging queues", visit.admin.list_messaging_queues)
     queues = visit.filter_by_search(survey.value or [], lambda each: f"{each.vhost} {each.name}")
@@ -38,7 +38,7 @@ async def queue_list(visit: PageVisit) -> Response:
 async def show_queue(visit: PageVisit) -> Response:
     """Show a queue with its bindings, and the consumers that hold the most messages."""
     admin = visit.admin
-    vhost = _vhost(visit.query)
+    vhost = _vhost_or_default(visit.query)
     name = visit.query[QUEUE]
     queue = _first_or_not_found(
         visit, QUEUE, await admin.list_messaging_queues(vhost=vhost, name=name)
@@ -68,7 +68,7 @@ async def _topic_exists(visit: PageVisit, topic: str) -> bool:
 async def create_queue(visit: PageVisit) -> Response:
     """Create a durable queue."""
     name = visit.form["name"].strip()
-    vhost = _vhost(visit.form)
+    vhost = _vhost_or_default(visit.form)
     arguments = _parse_form_arguments(visit)
     is_new = await visit.admin.declare_messaging_queue(name, vhost=vhost, arguments=arguments)
     notice = _creation_message(f"Queue {name}", is_new=is_new)
@@ -78,7 +78,7 @@ async def create_queue(visit: PageVisit) -> Response:
 async def purge_queue(visit: PageVisit) -> Response:
     """Delete a queue's ready messages. The visitor must have typed its name to confirm."""
     name = _confirmed_name(visit, QUEUE)
-    vhost = _vhost(visit.query)
+    vhost = _vhost_or_default(visit.query)
     dropped = format_count(await visit.admin.purge_messaging_queue(name, vhost=vhost), "message")
     return visit.redirect_with_message(f"Dropped {dropped}.", visit.path, vhost=vhost, queue=name)
 
@@ -86,14 +86,14 @@ async def purge_queue(visit: PageVisit) -> Response:
 async def delete_queue(visit: PageVisit) -> Response:
     """Delete a queue. The visitor must have typed its name."""
     name = _confirmed_name(visit, QUEUE)
-    await visit.admin.delete_messaging_queue(name, vhost=_vhost(visit.query))
+    await visit.admin.delete_messaging_queue(name, vhost=_vhost_or_default(visit.query))
     return visit.redirect_with_message(f"Queue {name} was deleted.", "/messaging")
 
 
 # Exchanges and bindings.
 
 
-async def exchange_list(visit: PageVisit) -> Response:
+async def show_exchange_list(visit: PageVisit) -> Response:
     """List the exchanges of all virtual hosts. The unused built-in ones come last."""
     survey = await visit.survey("exchanges", visit.admin.list_exchanges)
     found = visit.filter_by_search(survey.value or [], lambda each: f"{each.vhost} {each.name}")
@@ -104,7 +104,7 @@ async def exchange_list(visit: PageVisit) -> Response:
 async def show_exchange(visit: PageVisit) -> Response:
     """Show an exchange with the bindings from it and to it."""
     admin = visit.admin
-    vhost = _vhost(visit.query)
+    vhost = _vhost_or_default(visit.query)
     name = visit.query[EXCHANGE]
     exchange = _first_or_not_found(
         visit, EXCHANGE, await admin.list_exchanges(vhost=vhost, name=name)
@@ -116,7 +116,7 @@ async def show_exchange(visit: PageVisit) -> Response:
 async def create_exchange(visit: PageVisit) -> Response:
     """Create a durable exchange."""
     name = visit.form["name"].strip()
-    vhost = _vhost(visit.form)
+    vhost = _vhost_or_default(visit.form)
     is_new = await visit.admin.declare_exchange(
         name, visit.form["type"], vhost=vhost, arguments=_parse_form_arguments(visit)
     )
@@ -127,7 +127,7 @@ async def create_exchange(visit: PageVisit) -> Response:
 async def delete_exchange(visit: PageVisit) -> Response:
     """Delete an exchange. The visitor must have typed its name."""
     name = _confirmed_name(visit, EXCHANGE)
-    await visit.admin.delete_exchange(name, vhost=_vhost(visit.query))
+    await visit.admin.delete_exchange(name, vhost=_vhost_or_default(visit.query))
     return visit.redirect_with_message(f"Exchange {name} was deleted.", "/messaging/exchanges")
 
 
@@ -138,7 +138,7 @@ async def bind(visit: PageVisit) -> Response:
     """
     form = visit.form
     name = visit.query[EXCHANGE]
-    vhost = _vhost(visit.query)
+    vhost = _vhost_or_default(visit.query)
     other = form["name"].strip()
     ends = name, EXCHANGE, other, form["kind"]
     if form["kind"] == "from topic":
@@ -157,7 +157,7 @@ async def bind(visit: PageVisit) -> Response:
 async def unbind(visit: PageVisit) -> Response:
     """Delete the binding that the form's hidden fields describe."""
     fields = {name: visit.form[name] for name in _BINDING_FIELDS}
-    vhost = _vhost(visit.query)
+    vhost = _vhost_or_default(visit.query)
     existed = await visit.admin.delete_binding(
         **fields, vhost=vhost, arguments=_parse_form_arguments(visit)
     )
@@ -170,7 +170,7 @@ async def unbind(visit: PageVisit) -> Response:
 # Connections and virtual hosts.
 
 
-async def connection_list(visit: PageVisit) -> Response:
+async def show_connection_list(visit: PageVisit) -> Response:
     """List the connections of all nodes, oldest first."""
     listing = await visit.admin.list_connections()
     found = visit.filter_by_search(
@@ -189,7 +189,7 @@ async def close_connection(visit: PageVisit) -> Response:
     )
 
 
-async def vhost_list(visit: PageVisit) -> Response:
+async def show_vhost_list(visit: PageVisit) -> Response:
     """List the virtual hosts."""
     vhosts = visit.paged(await visit.admin.list_virtual_hosts())
     return visit.page("messaging_vhosts.html", vhosts=vhosts)
@@ -203,7 +203,7 @@ async def create_vhost(visit: PageVisit) -> Response:
     )
 
 
-def _vhost(fields: RequestFields) -> str:
+def _vhost_or_default(fields: RequestFields) -> str:
     return fields["vhost"] or DEFAULT_VHOST
 
 
@@ -217,7 +217,7 @@ def _parse_form_arguments(visit: PageVisit) -> dict[str, Any]:
 def _first_or_not_found(visit: PageVisit, kind: str, found: Sequence[T]) -> T:
     """Return the queue or exchange that a lookup found, or raise a "not found" ClientError."""
     if not found:
-        vhost = _vhost(visit.query)
+        vhost = _vhost_or_default(visit.query)
         name = visit.query[kind]
         reason = Reason.UNKNOWN_QUEUE if kind == QUEUE else Reason.UNKNOWN_EXCHANGE
         raise local_error(
@@ -241,14 +241,14 @@ def _creation_message(what: str, *, is_new: bool) -> str:
 
 
 PAGES: Final = {
-    "/messaging": PageHandlers(queue_list, {"create": create_queue}),
+    "/messaging": PageHandlers(show_queue_list, {"create": create_queue}),
     "/messaging/queue": PageHandlers(
         show_queue, {"purge": purge_queue, "delete": delete_queue, "unbind": unbind}
     ),
-    "/messaging/exchanges": PageHandlers(exchange_list, {"create": create_exchange}),
+    "/messaging/exchanges": PageHandlers(show_exchange_list, {"create": create_exchange}),
     "/messaging/exchange": PageHandlers(
         show_exchange, {"bind": bind, "unbind": unbind, "delete": delete_exchange}
     ),
-    "/messaging/connections": PageHandlers(connection_list, {"close": close_connection}),
-    "/messaging/vhosts": PageHandlers(vhost_list, {"create": create_vhost}),
+    "/messaging/connections": PageHandlers(show_connection_list, {"close": close_connection}),
+    "/messaging/vhosts": PageHandlers(show_vhost_list, {"create": create_vhost}),
 }

@@ -45,7 +45,7 @@ def _binding_from_form(visit: PageVisit) -> dict[str, Any]:
     return {"topic_filter": visit.form["topic_filter"] or None, "vhost": vhost, **topics}
 
 
-async def session_list(visit: PageVisit) -> Response:
+async def show_session_list(visit: PageVisit) -> Response:
     """Show the MQTT sessions. A search for one client id also shows that client's subscriptions."""
     found = await visit.admin.list_mqtt_sessions(
         user=visit.query["user"] or None,
@@ -67,7 +67,7 @@ async def delete_session(visit: PageVisit) -> Response:
     )
 
 
-async def retained_list(visit: PageVisit) -> Response:
+async def show_retained_messages(visit: PageVisit) -> Response:
     """List retained messages. A search for one topic shows more of its payload."""
     text = visit.query["q"] or "#"
     size = PREVIEW_BYTES if "+" in text or "#" in text else PAYLOAD_BYTES
@@ -87,6 +87,6 @@ async def delete_retained(visit: PageVisit) -> Response:
 
 PAGES: Final = {
     "/messaging/mqtt": PageHandlers(overview, {"bind": bind, "unbind": unbind}),
-    "/messaging/sessions": PageHandlers(session_list, {"delete": delete_session}),
-    "/messaging/retained": PageHandlers(retained_list, {"delete": delete_retained}),
+    "/messaging/sessions": PageHandlers(show_session_list, {"delete": delete_session}),
+    "/messaging/retained": PageHandlers(show_retained_messages, {"delete": delete_retained}),
 }

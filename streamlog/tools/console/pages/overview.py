@@ -8,7 +8,12 @@ from typing import Final
 from starlette.responses import Response
 
 from streamlog.tools.console.charts import combine_series, latest_value
-from streamlog.tools.console.cluster import lag_sort_key, lag_survey, storage_survey, traffic_charts
+from streamlog.tools.console.cluster import (
+    lag_sort_key,
+    query_group_lags,
+    query_storage_totals,
+    traffic_charts,
+)
 from streamlog.tools.console.visit import PageHandlers, PageVisit
 from streamlog.tools.doctor import diagnose
 
@@ -26,8 +31,8 @@ async def overview(visit: PageVisit) -> Response:
     traffic, findings, storage, lags = await asyncio.gather(
         visit.survey("traffic", visit.admin.metric_history),
         visit.survey(("findings", nodes), lambda: diagnose(visit.client)),
-        storage_survey(visit),
-        lag_survey(visit),
+        query_storage_totals(visit),
+        query_group_lags(visit),
     )
     history = traffic.value or []
     behind = [lag for lag in (lags.value or {}).values() if lag.records]

@@ -17,8 +17,8 @@ from streamlog.client import (
     Series,
 )
 from streamlog.client.queues.admin import DEAD_LETTER_TOPIC_SETTING
-from streamlog.client.queues.scheduled_count import scheduled_count
-from streamlog.client.queues.sqs_dead_letters import sqs_dead_letter_queue
+from streamlog.client.queues.scheduled_count import count_scheduled_messages
+from streamlog.client.queues.sqs_dead_letters import find_sqs_dead_letter_queue
 from streamlog.model.settings.queue import QUEUE_SETTINGS
 from streamlog.model.settings.setting import format_for_display
 from streamlog.model.text import format_count
@@ -30,7 +30,7 @@ from streamlog.tools.console.charts import (
     build_chart,
     combine_series,
 )
-from streamlog.tools.console.decoding import Previews
+from streamlog.tools.console.decoding import KeyValuePreview
 from streamlog.tools.console.visit import PAGE_ROWS, PageHandlers, PageVisit
 
 DEAD_LETTERS_COUNTED_MAX: Final = 1_000
@@ -40,7 +40,7 @@ FORM_SETTINGS: Final = ("lease.ms", "max.deliveries", "order")
 """The settings that the form for a new queue offers."""
 
 
-async def queue_list(visit: PageVisit) -> Response:
+async def show_queue_list(visit: PageVisit) -> Response:
     """Show the queues, each with its number of dead letters if the user may read them."""
     queues = visit.paged(
         visit.filter_by_search(await visit.admin.list_queues(), lambda queue: queue.name)
@@ -51,13 +51,13 @@ async def queue_list(visit: PageVisit) -> Response:
         counts = {}
         for name in names:
             with suppress(ClientError):
-                if (in_sqs := await sqs_dead_letter_queue(visit.admin, name)) is None:
+                if (in_sqs := await find_sqs_dead_letter_queue(visit.admin, name)) is None:
                     counts[name] = await _count_dead_letters(visit, name, DeadLetterFilter())
                 elif in_sqs.messages is not None:
                     counts[name] = in_sqs.messages
         return counts
 
-    dead = await visit.reading_survey(("dead", *names), count)
+    dead = await visit.read_in_background(("dead", *names), count)
     return visit.page(
         "queues.html",
         queues=queues,
@@ -89,9 +89,9 @@ async def show_queue(visit: PageVisit) -> Response:
     error = visit.query["error"]
     queue = await visit.admin.describe_queue(name)
     topic = queue.settings.get(DEAD_LETTER_TOPIC_SETTING)
-    in_sqs = await sqs_dead_letter_queue(visit.admin, queue)
+    in_sqs = await find_sqs_dead_letter_queue(visit.admin, queue)
 
-    async def find() -> tuple[list[tuple[DeadLetter, Previews]], int]:
+    async def find() -> tuple[list[tuple[DeadLetter, KeyValuePreview]], int]:
         if in_sqs or not topic:
             return [], 0
         where = DeadLetterFilter(error=error)
@@ -105,9 +105,11 @@ async def show_queue(visit: PageVisit) -> Response:
         return list(zip(map(_without_contents, letters), previews, strict=True)), count
 
     dead, history, scheduled = await asyncio.gather(
-        visit.reading_survey(("letters", name, error), find),
+        visit.read_in_background(("letters", name, error), find),
         visit.survey(("queue", name), lambda: visit.admin.queue_history(name)),
-        visit.reading_survey(("scheduled", name), lambda: scheduled_count(visit.admin, queue)),
+        visit.read_in_background(
+            ("scheduled", name), lambda: count_scheduled_messages(visit.admin, queue)
+        ),
     )
     return visit.page(
         "queue_overview.html",
@@ -126,7 +128,7 @@ async def show_queue(visit: PageVisit) -> Response:
 async def peek_messages(visit: PageVisit) -> Response:
     """Show the oldest messages, which stay in the queue."""
     queue = await visit.admin.describe_queue(visit.query["queue"])
-    async with visit.read_slot():
+    async with visit.acquire_read_slot():
         messages = await visit.admin.peek_queue(queue.name, PAGE_ROWS)
         previews = await visit.new_decoder().previews(messages)
     return visit.page("queue_messages.html", queue=queue, messages=messages, previews=previews)
@@ -162,7 +164,7 @@ async def redrive(visit: PageVisit) -> Response:
     form = visit.form
     where = DeadLetterFilter(ids=[form["id"]] if form["id"] else None, error=error)
     limit = form.number("count", 1, DEAD_LETTERS_COUNTED_MAX) or 1
-    if in_sqs := await sqs_dead_letter_queue(visit.admin, name):
+    if in_sqs := await find_sqs_dead_letter_queue(visit.admin, name):
         raise ValueError(in_sqs.redrive_warning)
     try:
         async with asyncio.timeout(REDRIVE_TIMEOUT_S):
@@ -210,7 +212,7 @@ def _queue_charts(history: Sequence[Series], created_at_ms: int) -> dict[str, Ch
 
 
 PAGES: Final = {
-    "/queues": PageHandlers(queue_list, {"create": create_queue}),
+    "/queues": PageHandlers(show_queue_list, {"create": create_queue}),
     "/queue": PageHandlers(
         show_queue, {"redrive": redrive, "pause": pause, "resume": resume, "purge": purge}
     ),

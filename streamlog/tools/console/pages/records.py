@@ -8,15 +8,19 @@ from typing import Final
 from starlette.responses import Response
 
 from streamlog.client import ConsumerRecord, TopicDescription, TopicPartition
-from streamlog.client.operate.places import bounds_of, offsets_at, readable_bounds
+from streamlog.client.operate.places import (
+    bounds_before_open_transactions,
+    fetch_partition_bounds,
+    resolve_position_to_offsets,
+)
 from streamlog.model.position_specs import clamp_offset
-from streamlog.tools.console.pages.topics import topic_heading_values, topic_size_and_rate
+from streamlog.tools.console.pages.topics import topic_heading_context, topic_size_and_rate
 from streamlog.tools.console.search import (
     RemainingOffsets,
     SearchFilter,
     SearchPage,
-    offsets_in,
-    page_consumer,
+    count_offsets,
+    low_prefetch_consumer,
     record_at,
     search,
 )
@@ -32,7 +36,7 @@ async def browse(visit: PageVisit) -> Response:
 
     The URL's `cursor` refers to the offsets that the previous page left unsearched.
     """
-    top = await topic_heading_values(visit)
+    top = await topic_heading_context(visit)
     query = visit.query
     cursors = visit.session.cursors
 
@@ -54,13 +58,13 @@ async def browse(visit: PageVisit) -> Response:
         cursor = cursors.put(found.remaining, visit.caller) if found.remaining else ""
         return found, cursor, is_held
 
-    result = await visit.reading_survey(visit.here(), find)
+    result = await visit.read_in_background(visit.here(), find)
     return visit.page(
         "topic_records.html",
         **top,
         **await topic_size_and_rate(visit),
         result=result,
-        offsets_in=offsets_in,
+        offsets_in=count_offsets,
     )
 
 
@@ -71,13 +75,13 @@ async def tail(visit: PageVisit) -> Response:
     traffic is bounded however fast the topic is written.
     """
     topic = await visit.admin.describe_topic(visit.query["topic"])
-    bounds = await readable_bounds(
-        visit.admin, await bounds_of(visit.admin, _selected_partitions(visit, topic))
+    bounds = await bounds_before_open_transactions(
+        visit.admin, await fetch_partition_bounds(visit.admin, _selected_partitions(visit, topic))
     )
     logs = {TopicPartition(*pair): range(*each) for pair, each in bounds.items()}
     before = visit.session.cursors.get(visit.query["cursor"]) or {}
     new = {pair: range(before.get(pair, log).stop, log.stop) for pair, log in logs.items()}
-    async with asyncio.timeout(READ_TIMEOUT_S), visit.read_slot():
+    async with asyncio.timeout(READ_TIMEOUT_S), visit.acquire_read_slot():
         found = await search(
             visit.client, visit.new_decoder(), new, _filter_from_query(visit), newest=True
         )
@@ -87,7 +91,7 @@ async def tail(visit: PageVisit) -> Response:
         topic=topic,
         rows=found.rows,
         is_interrupted=bool(visit.query["cursor"] and not before),
-        skipped=offsets_in(found.remaining),
+        skipped=count_offsets(found.remaining),
         cursor=visit.session.cursors.put(logs, visit.caller),
     )
 
@@ -95,7 +99,7 @@ async def tail(visit: PageVisit) -> Response:
 async def show_record(visit: PageVisit) -> Response:
     """Show the first record at or after an offset."""
     record = await _read_requested_record(visit)
-    async with visit.read_slot():
+    async with visit.acquire_read_slot():
         opened = await visit.new_decoder().opened(record)
     return visit.page("record.html", record=record, opened=opened)
 
@@ -112,7 +116,7 @@ async def show_produce_form(visit: PageVisit) -> Response:
     """Show the form that produces a record."""
     return visit.page(
         "topic_produce.html",
-        **await topic_heading_values(visit),
+        **await topic_heading_context(visit),
         **await topic_size_and_rate(visit),
     )
 
@@ -158,12 +162,14 @@ async def _offsets_to_search(
     visit: PageVisit, topic: TopicDescription
 ) -> tuple[RemainingOffsets, bool]:
     """Return the offset ranges to search, and whether an open transaction hides later records."""
-    whole = await bounds_of(visit.admin, _selected_partitions(visit, topic))
-    bounds = await readable_bounds(visit.admin, whole)
+    whole = await fetch_partition_bounds(visit.admin, _selected_partitions(visit, topic))
+    bounds = await bounds_before_open_transactions(visit.admin, whole)
     starts = {}
     if visit.query["from"]:
         place = visit.query.place("from")
-        starts = await offsets_at(visit.admin, lambda: page_consumer(visit.client), place, bounds)
+        starts = await resolve_position_to_offsets(
+            visit.admin, lambda: low_prefetch_consumer(visit.client), place, bounds
+        )
     remaining = {
         TopicPartition(*pair): range(clamp_offset(starts.get(pair, 0), log), log[1])
         for pair, log in bounds.items()
@@ -175,9 +181,12 @@ async def _read_requested_record(visit: PageVisit) -> ConsumerRecord:
     query = visit.query
     pair = TopicPartition(query["topic"], query.number("partition") or 0)
     offset = query.number("offset") or 0
-    bounds = await bounds_of(visit.admin, [pair])
-    (start, end), (_, stable) = bounds[pair], (await readable_bounds(visit.admin, bounds))[pair]
-    async with asyncio.timeout(READ_TIMEOUT_S), visit.read_slot():
+    bounds = await fetch_partition_bounds(visit.admin, [pair])
+    (start, end), (_, stable) = (
+        bounds[pair],
+        (await bounds_before_open_transactions(visit.admin, bounds))[pair],
+    )
+    async with asyncio.timeout(READ_TIMEOUT_S), visit.acquire_read_slot():
         record = (
             await record_at(visit.client, pair, range(offset, stable)) if offset >= start else None
         )

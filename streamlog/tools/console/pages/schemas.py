@@ -22,7 +22,7 @@ from streamlog.model.errors import UNIMPLEMENTED, Reason
 from streamlog.model.subjects import ID_AND_VERSION_MAX
 from streamlog.tools.console import schema_text
 from streamlog.tools.console.cluster import DESCRIBED_AT_ONCE
-from streamlog.tools.console.pages.topics import topic_heading_values, topic_size_and_rate
+from streamlog.tools.console.pages.topics import topic_heading_context, topic_size_and_rate
 from streamlog.tools.console.visit import PageHandlers, PageVisit
 
 FORMATS: Final = {"AVRO": "Avro", "PROTOBUF": "Protobuf", "JSON": "JSON Schema"}
@@ -36,21 +36,21 @@ class SubjectDetails:
     config: SubjectConfig | None = None
 
 
-async def subject_list(visit: PageVisit) -> Response:
+async def show_subject_list(visit: PageVisit) -> Response:
     """List the subjects that the visitor may describe."""
     listed, unavailable = await _list_subjects(visit.admin)
-    rows = await _subject_list_values(
+    rows = await _subject_list_context(
         visit, visit.filter_by_search(listed, lambda each: each.subject)
     )
     return visit.page("schemas.html", **rows, unavailable=unavailable)
 
 
-async def topic_subjects(visit: PageVisit) -> Response:
+async def show_topic_subjects(visit: PageVisit) -> Response:
     """Show the schema subjects that belong to a topic: TOPIC-key, TOPIC-value and TOPIC-RECORD."""
-    top = await topic_heading_values(visit)
+    top = await topic_heading_context(visit)
     listed, unavailable = await _list_subjects(visit.admin, f"{top['topic'].name}-")
     own = [each for each in listed if _is_subject_of_topic(each.subject, top["topic"].name)]
-    rows = await _subject_list_values(visit, own)
+    rows = await _subject_list_context(visit, own)
     more = await topic_size_and_rate(visit)
     return visit.page("topic_schemas.html", **top, **more, **rows, unavailable=unavailable)
 
@@ -72,12 +72,12 @@ async def redirect_to_schema_id(visit: PageVisit) -> Response:
 
 async def show_subject(visit: PageVisit) -> Response:
     """Show a subject's versions, and the schema of the query's `version` or the latest one."""
-    top = await _subject_heading_values(visit)
+    top = await _subject_heading_context(visit)
     number = visit.query.number("version", 1, ID_AND_VERSION_MAX) or top["latest"].version
     shown = None
     refusal = None
     lines = []
-    async with visit.read_slot():
+    async with visit.acquire_read_slot():
         try:
             shown = await _fetch_version(visit, number)
             lines = await asyncio.to_thread(schema_text.schema_lines, shown.schema)
@@ -97,11 +97,11 @@ async def show_subject(visit: PageVisit) -> Response:
 
 async def compare_versions(visit: PageVisit) -> Response:
     """Show what changed from the version `old` to `new`. The default is the latest change."""
-    top = await _subject_heading_values(visit)
+    top = await _subject_heading_context(visit)
     new = visit.query.number("new", 1, ID_AND_VERSION_MAX) or top["latest"].version
     earlier = [each.version for each in top["versions"] if each.version < new]
     old = visit.query.number("old", 1, ID_AND_VERSION_MAX) or max(earlier, default=new)
-    async with visit.read_slot():
+    async with visit.acquire_read_slot():
         schemas = [(await _fetch_version(visit, number)).schema for number in (old, new)]
         lines = await asyncio.to_thread(
             lambda: schema_text.diff_lines(*map(schema_text.lines_with_references, schemas))
@@ -128,7 +128,7 @@ def _is_subject_of_topic(subject: str, topic: str) -> bool:
     return subject.rpartition("-")[0] == topic
 
 
-async def _subject_list_values(
+async def _subject_list_context(
     visit: PageVisit, listed: Sequence[SubjectVersion]
 ) -> dict[str, Any]:
     subjects = visit.paged(listed)
@@ -151,7 +151,7 @@ async def _subject_list_values(
     return {"subjects": subjects, "details": details.value or {}}
 
 
-async def _subject_heading_values(visit: PageVisit) -> dict[str, Any]:
+async def _subject_heading_context(visit: PageVisit) -> dict[str, Any]:
     """Return the template variables for the header of a subject's pages. Raises SchemaUnknown."""
     name = visit.query["subject"]
     versions = await visit.admin.list_subject_versions(name, include_deleted=True)
@@ -176,9 +176,9 @@ async def _render_in_thread(visit: PageVisit, template: str, **values: object) -
 
 
 PAGES: Final = {
-    "/schemas": PageHandlers(subject_list),
+    "/schemas": PageHandlers(show_subject_list),
     "/schema": PageHandlers(redirect_to_schema_id),
     "/subject": PageHandlers(show_subject),
     "/subject/changes": PageHandlers(compare_versions),
-    "/topic/schemas": PageHandlers(topic_subjects),
+    "/topic/schemas": PageHandlers(show_topic_subjects),
 }

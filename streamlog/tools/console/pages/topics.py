@@ -9,12 +9,17 @@ from typing import Any, Final
 from starlette.responses import Response
 
 from streamlog.client import ReplicaDescription, TopicRates
-from streamlog.client.operate.places import bounds_of
+from streamlog.client.operate.places import fetch_partition_bounds
 from streamlog.model.internal_topics import is_internal
 from streamlog.model.settings.quantity import format_quantity
 from streamlog.model.settings.setting import format_for_display
 from streamlog.model.settings.topic import TOPIC_SETTINGS, TopicConfig
-from streamlog.tools.console.cluster import lag_sort_key, lag_survey, storage_survey, traffic_charts
+from streamlog.tools.console.cluster import (
+    lag_sort_key,
+    query_group_lags,
+    query_storage_totals,
+    traffic_charts,
+)
 from streamlog.tools.console.visit import PAGE_ROWS, PageHandlers, PageVisit
 from streamlog.tools.doctor.cleaning import (
     cleaning_remarks,
@@ -28,13 +33,13 @@ PARTITIONS_MAX: Final = 10_000
 REPLICAS_MAX: Final = 7
 
 
-async def topic_list(visit: PageVisit) -> Response:
+async def show_topic_list(visit: PageVisit) -> Response:
     """List the topics. Internal topics are omitted unless the query asks for them."""
     listed = await visit.admin.list_topics()
     listed = [each for each in listed if visit.query["internal"] or not is_internal(each.name)]
     topics = visit.filter_by_search(listed, lambda topic: topic.name)
     rates, storage = await asyncio.gather(
-        visit.survey("rates", visit.admin.topic_rates), storage_survey(visit)
+        visit.survey("rates", visit.admin.topic_rates), query_storage_totals(visit)
     )
     stored = storage.value.topics if storage.value else {}
     moving = {} if rates.value is None else defaultdict(TopicRates, rates.value)
@@ -65,7 +70,7 @@ async def create_topic(visit: PageVisit) -> Response:
     )
 
 
-async def topic_heading_values(visit: PageVisit) -> dict[str, Any]:
+async def topic_heading_context(visit: PageVisit) -> dict[str, Any]:
     """Return the template variables for the header of a topic's pages. Raises TopicUnknown."""
     topic = await visit.admin.describe_topic(visit.query["topic"])
     config = {
@@ -81,7 +86,7 @@ async def topic_size_and_rate(visit: PageVisit) -> dict[str, Any]:
     """
     name = visit.query["topic"]
     rates, storage = await asyncio.gather(
-        visit.survey("rates", visit.admin.topic_rates), storage_survey(visit)
+        visit.survey("rates", visit.admin.topic_rates), query_storage_totals(visit)
     )
     return {
         "rate": None if rates.value is None else rates.value.get(name, TopicRates()),
@@ -91,7 +96,7 @@ async def topic_size_and_rate(visit: PageVisit) -> dict[str, Any]:
 
 async def show_partitions(visit: PageVisit) -> Response:
     """Show the topic's traffic, and the replicas of each partition with their compaction status."""
-    top = await topic_heading_values(visit)
+    top = await topic_heading_context(visit)
     name = top["topic"].name
     admin = visit.admin
     shown = visit.paged(top["topic"].partitions)
@@ -101,7 +106,7 @@ async def show_partitions(visit: PageVisit) -> Response:
         return {(r.partition, r.node_id): r for r in await admin.describe_replicas(name)}
 
     bounds, replicas, traffic, more = await asyncio.gather(
-        visit.survey(("bounds", *pairs), lambda: bounds_of(admin, pairs)),
+        visit.survey(("bounds", *pairs), lambda: fetch_partition_bounds(admin, pairs)),
         visit.survey(("replicas", name), by_place),
         visit.survey(("traffic", name), lambda: admin.metric_history(topic=name)),
         topic_size_and_rate(visit),
@@ -133,9 +138,9 @@ async def show_partitions(visit: PageVisit) -> Response:
 
 async def show_groups_and_queues(visit: PageVisit) -> Response:
     """Show the consumer groups and the queues that read the topic."""
-    top = await topic_heading_values(visit)
+    top = await topic_heading_context(visit)
     lags, queues, more = await asyncio.gather(
-        lag_survey(visit),
+        query_group_lags(visit),
         visit.survey("queues", visit.admin.list_queues),
         topic_size_and_rate(visit),
     )
@@ -155,7 +160,7 @@ async def show_groups_and_queues(visit: PageVisit) -> Response:
 
 async def show_settings(visit: PageVisit) -> Response:
     """Show all settings of the topic, with their descriptions."""
-    top = await topic_heading_values(visit) | await topic_size_and_rate(visit)
+    top = await topic_heading_context(visit) | await topic_size_and_rate(visit)
     return visit.page("topic_settings.html", **top)
 
 
@@ -198,7 +203,7 @@ async def delete_topic(visit: PageVisit) -> Response:
 
 
 PAGES: Final = {
-    "/topics": PageHandlers(topic_list),
+    "/topics": PageHandlers(show_topic_list),
     "/topics/new": PageHandlers(show_create_form, {"create": create_topic}),
     "/topic/partitions": PageHandlers(show_partitions),
     "/topic/groups": PageHandlers(show_groups_and_queues),

@@ -10,8 +10,8 @@ from streamlog.tools.doctor.facts import (
     DEAD_LETTERS_SUBJECT,
     EXCHANGES_SUBJECT,
     ClusterFacts,
-    GapCause,
-    SurveyGap,
+    FailedSurveyRequest,
+    RequestFailureCause,
 )
 from streamlog.tools.doctor.finding import Symptom, command, join_first_names
 
@@ -19,7 +19,7 @@ from streamlog.tools.doctor.finding import Symptom, command, join_first_names
 def cluster_unreachable(facts: ClusterFacts) -> Iterator[Symptom]:
     """Report that no node answered the request to describe the cluster."""
     for gap in facts.gaps:
-        if (gap.subject, gap.cause) == (CLUSTER_SUBJECT, GapCause.FAILURE):
+        if (gap.subject, gap.cause) == (CLUSTER_SUBJECT, RequestFailureCause.FAILURE):
             yield Symptom(
                 f"no node answers ({gap.detail})",
                 "Check the addresses and TLS settings, and that the nodes are running. A node that has"
@@ -31,7 +31,7 @@ def cluster_unreachable(facts: ClusterFacts) -> Iterator[Symptom]:
 
 def login_refused(facts: ClusterFacts) -> Iterator[Symptom]:
     """Report that the credentials are missing, wrong, expired or revoked."""
-    if refused := [gap for gap in facts.gaps if gap.cause is GapCause.LOGIN]:
+    if refused := [gap for gap in facts.gaps if gap.cause is RequestFailureCause.LOGIN]:
         yield Symptom(
             f"the cluster requires a valid login ({refused[0].detail})",
             "Pass --user and --password-file, or --token-file, or use a profile that sets them.",
@@ -40,7 +40,7 @@ def login_refused(facts: ClusterFacts) -> Iterator[Symptom]:
 
 def not_permitted(facts: ClusterFacts) -> Iterator[Symptom]:
     """Report the parts of the cluster that were not checked because the user may not see them."""
-    denied = [gap for gap in facts.gaps if gap.cause is GapCause.RIGHTS]
+    denied = [gap for gap in facts.gaps if gap.cause is RequestFailureCause.RIGHTS]
     if undescribed := [gap for gap in denied if not gap.subject.startswith(DEAD_LETTERS_SUBJECT)]:
         user = facts.principal.removeprefix(USER_PREFIX)
         more = {"exchange": "*"} if any(gap.subject == EXCHANGES_SUBJECT for gap in denied) else {}
@@ -60,7 +60,7 @@ def not_permitted(facts: ClusterFacts) -> Iterator[Symptom]:
         )
 
 
-def _not_permitted_text(denied: list[SurveyGap]) -> str:
+def _not_permitted_text(denied: list[FailedSurveyRequest]) -> str:
     subjects = join_first_names(gap.subject for gap in denied)
     return f"not checked for lack of permissions: {subjects} ({denied[0].detail})"
 
@@ -71,7 +71,7 @@ def not_checked(facts: ClusterFacts) -> Iterator[Symptom]:
     if failed := [
         gap
         for gap in facts.gaps
-        if gap.cause is GapCause.FAILURE
+        if gap.cause is RequestFailureCause.FAILURE
         and gap.subject != CLUSTER_SUBJECT
         and gap.subject.split()[-1] not in silent
     ]:

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from streamlog.model.text import format_count
-from streamlog.tools.doctor.checks.nodes import active_nodes, one_per_host
+from streamlog.tools.doctor.checks.nodes import active_nodes, one_node_per_host
 from streamlog.tools.doctor.facts import ClusterFacts
 from streamlog.tools.doctor.finding import Symptom, command, join_first_names, nodes_phrase
 
@@ -36,10 +36,10 @@ def replicas_share_host(facts: ClusterFacts) -> Iterator[Symptom]:
 def controllers_share_host(facts: ClusterFacts) -> Iterator[Symptom]:
     """Report that several controllers run on one host."""
     controllers = [node.node_id for node in facts.nodes if node.controller]
-    apart = one_per_host(facts, controllers)
+    apart = one_node_per_host(facts, controllers)
     if len(apart) == len(controllers):
         return
-    wanted = one_per_host(facts, [*apart, *active_nodes(facts)])[: len(controllers)]
+    wanted = one_node_per_host(facts, [*apart, *active_nodes(facts)])[: len(controllers)]
     has_enough = len(wanted) == len(controllers)
     yield Symptom(
         f"the controllers, {nodes_phrase(controllers)}, run on only {format_count(len(apart), 'host')}",

@@ -45,7 +45,7 @@ def messages_without_consumers(facts: ClusterFacts) -> Iterator[Symptom]:
             continue
         if is_dead_letter_queue(queue.name):
             yield Symptom(
-                f"{_label('queue', queue)} has {format_count(queue.ready, 'dead letter')}, the oldest"
+                f"{_queue_or_exchange_label('queue', queue)} has {format_count(queue.ready, 'dead letter')}, the oldest"
                 f" from {format_duration(age_ms)} ago",
                 "Receive them with a Service Bus client to see why they failed. If nobody needs"
                 " them, purge the queue. Do not delete it, because its entity needs it.",
@@ -53,7 +53,7 @@ def messages_without_consumers(facts: ClusterFacts) -> Iterator[Symptom]:
             )
         else:
             yield Symptom(
-                f"{_label('queue', queue)} has no consumers, and {format_count(queue.ready, 'message')}"
+                f"{_queue_or_exchange_label('queue', queue)} has no consumers, and {format_count(queue.ready, 'message')}"
                 f" ready, the oldest from {format_duration(age_ms)} ago",
                 "Start its consumers. If nobody needs the queue any more, delete it.",
                 command("messaging queue delete", queue.name, vhost=queue.vhost),
@@ -71,7 +71,7 @@ def old_message_holds_disk(facts: ClusterFacts) -> Iterator[Symptom]:
         held_bytes = log.size_bytes * finished // stored
         if 2 * finished > stored and held_bytes >= HELD_BYTES_MIN:
             yield Symptom(
-                f"{_label('queue', queue)} has a message from {format_duration(age_ms)} ago, which keeps"
+                f"{_queue_or_exchange_label('queue', queue)} has a message from {format_duration(age_ms)} ago, which keeps"
                 f" {format_count(finished, 'finished message')} (about {format_size(held_bytes)}) on disk",
                 "Find the consumer that does not acknowledge it, and run streamlog messaging"
                 " connection close ID. A message that is requeued forever, or whose priority is too"
@@ -160,7 +160,7 @@ def subscriber_behind(facts: ClusterFacts) -> Iterator[Symptom]:
     for queue in facts.messaging.queues:
         if why := queue.problems.get("subscriber_behind"):
             yield Symptom(
-                f"{_label('queue', queue)}: {why}",
+                f"{_queue_or_exchange_label('queue', queue)}: {why}",
                 "Find its connection with the command, and make that client acknowledge faster. A"
                 " durable subscription keeps its backlog on disk instead.",
                 command("messaging queue describe", queue.name, vhost=queue.vhost),
@@ -217,14 +217,22 @@ def _objects_with_problem(
     Each comes as (its name for messages, the problem's explanation, its description).
     """
     labelled: list[tuple[str, Exchange | MessagingQueue | MessagingBinding]] = [
-        *((_label("queue", each), each) for each in facts.messaging.queues if each.problems),
-        *((_label("exchange", each), each) for each in facts.messaging.exchanges if each.problems),
+        *(
+            (_queue_or_exchange_label("queue", each), each)
+            for each in facts.messaging.queues
+            if each.problems
+        ),
+        *(
+            (_queue_or_exchange_label("exchange", each), each)
+            for each in facts.messaging.exchanges
+            if each.problems
+        ),
         *((_binding_label(each), each) for each in facts.messaging.topic_bindings),
     ]
     return [(label, e.problems[kind], e) for label, e in labelled if kind in e.problems]
 
 
-def _label(kind: str, named: Exchange | MessagingQueue) -> str:
+def _queue_or_exchange_label(kind: str, named: Exchange | MessagingQueue) -> str:
     return f"{kind} {named.name!r} in the virtual host {named.vhost!r}"
 
 

@@ -36,7 +36,7 @@ def active_nodes(facts: ClusterFacts) -> list[int]:
     return [node.node_id for node in facts.nodes if node.live and node.condition == "active"]
 
 
-def one_per_host(facts: ClusterFacts, node_ids: Iterable[int]) -> list[int]:
+def one_node_per_host(facts: ClusterFacts, node_ids: Iterable[int]) -> list[int]:
     """Filter node ids so that only the first node of each host machine remains."""
     hosts = {node.node_id: node.host for node in facts.nodes if node.host}
     first: dict[str | int, int] = {}
@@ -45,7 +45,7 @@ def one_per_host(facts: ClusterFacts, node_ids: Iterable[int]) -> list[int]:
     return list(first.values())
 
 
-def _hosts_where_all_nodes(
+def _hosts_whose_nodes_all_match(
     facts: ClusterFacts, applies: Callable[[NodeDescription], bool]
 ) -> dict[str, list[int]]:
     """Return the node ids by host, for each host that has several nodes, all satisfying `applies`."""
@@ -84,7 +84,7 @@ def no_majority(facts: ClusterFacts) -> Iterator[Symptom]:
 
 def node_down(facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the nodes that are down, according to the node that described the cluster."""
-    hosts = _hosts_where_all_nodes(facts, lambda node: not node.live)
+    hosts = _hosts_whose_nodes_all_match(facts, lambda node: not node.live)
     for host, node_ids in hosts.items():
         yield Symptom(
             f"host {host} is down or unreachable, with {nodes_phrase(node_ids)}",
@@ -121,7 +121,7 @@ def disk_full(facts: ClusterFacts) -> Iterator[Symptom]:
                     f"node {each.node_id}: {each.detail}",
                     _FREE_DISK_ADVICE
                     + _compacted_topics_warning(facts, each.node_id)
-                    + _stored_queues_warning(facts),
+                    + _amqp_queue_topics_warning(facts),
                     command("topic list --size"),
                 )
 
@@ -140,7 +140,7 @@ def _compacted_topics_warning(facts: ClusterFacts, node_id: int) -> str:
     )
 
 
-def _stored_queues_warning(facts: ClusterFacts) -> str:
+def _amqp_queue_topics_warning(facts: ClusterFacts) -> str:
     """Return a warning not to trim the topics that hold AMQP queues, or "" if there are none."""
     if not any(each.topic.startswith(STORED_PREFIX) for each in facts.replicas):
         return ""
@@ -197,7 +197,7 @@ def disk_low(facts: ClusterFacts) -> Iterator[Symptom]:
                 f" and stores {format_size(size_bytes)}",
                 _FREE_DISK_ADVICE
                 + _compacted_topics_warning(facts, node.node_id)
-                + _stored_queues_warning(facts),
+                + _amqp_queue_topics_warning(facts),
                 command("topic list --size"),
             )
 
@@ -206,7 +206,7 @@ def few_controllers(facts: ClusterFacts) -> Iterator[Symptom]:
     """Report that there are fewer than three controllers, although enough hosts are available."""
     controllers = [node.node_id for node in facts.nodes if node.controller]
     active = sorted(active_nodes(facts), key=lambda node_id: node_id not in controllers)
-    active = one_per_host(facts, active)
+    active = one_node_per_host(facts, active)
     if len(controllers) < FAULT_TOLERANT_NODES_MIN <= len(active):
         yield Symptom(
             f"the metadata is stored only on {nodes_phrase(controllers)}",
@@ -217,7 +217,7 @@ def few_controllers(facts: ClusterFacts) -> Iterator[Symptom]:
 
 def node_out_of_service(facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the nodes that an operator took out of service, and may have forgotten."""
-    hosts = _hosts_where_all_nodes(facts, lambda node: node.condition == "maintenance")
+    hosts = _hosts_whose_nodes_all_match(facts, lambda node: node.condition == "maintenance")
     for host, node_ids in hosts.items():
         yield Symptom(
             f"host {host} is in maintenance, with {nodes_phrase(node_ids)}",
@@ -247,7 +247,7 @@ def _removal_advice(facts: ClusterFacts, node: NodeDescription) -> str:
         return removal
     controllers = [each.node_id for each in facts.nodes if each.controller]
     kept = [each for each in controllers if each != node.node_id]
-    others = sorted(one_per_host(facts, [*kept, *active_nodes(facts)])[: len(controllers)])
+    others = sorted(one_node_per_host(facts, [*kept, *active_nodes(facts)])[: len(controllers)])
     if not others:
         return f"and another node is the controller, {removal}"
     return f"choose other controllers ({command('cluster controllers', *others)}) and {removal}"

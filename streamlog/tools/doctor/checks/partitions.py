@@ -8,7 +8,11 @@ from typing import TYPE_CHECKING
 from streamlog.model.internal_topics import is_internal
 from streamlog.model.text import format_count
 from streamlog.tools.doctor import replicas
-from streamlog.tools.doctor.checks.nodes import FAULT_TOLERANT_NODES_MIN, active_nodes, one_per_host
+from streamlog.tools.doctor.checks.nodes import (
+    FAULT_TOLERANT_NODES_MIN,
+    active_nodes,
+    one_node_per_host,
+)
 from streamlog.tools.doctor.facts import ClusterFacts
 from streamlog.tools.doctor.finding import Symptom, command, join_first_names, nodes_phrase
 
@@ -74,11 +78,11 @@ def data_damaged(facts: ClusterFacts) -> Iterator[Symptom]:
                 "The node repairs damage from other replicas automatically. If the problem persists,"
                 " the event repair_postponed in its log says why. If no replica is intact, restore"
                 " the file from a backup, or trim the topic past the damage. Also check the disk."
-                + _damaged_history_advice(facts, node),
+                + _compacted_data_damage_advice(facts, node),
             )
 
 
-def _damaged_history_advice(facts: ClusterFacts, node: NodeDamage) -> str:
+def _compacted_data_damage_advice(facts: ClusterFacts, node: NodeDamage) -> str:
     """Return advice for damage in the compacted part of a node's logs, or "" if there is none."""
     stored = facts.stored[node.node_id].replicas if node.node_id in facts.stored else ()
     cleaned = {(each.topic, each.partition) for each in stored if each.cleaning}
@@ -115,7 +119,7 @@ def replicas_lost(facts: ClusterFacts) -> Iterator[Symptom]:
 
 def single_replica(facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the topics with one replica, if the cluster has enough hosts for three."""
-    if len(one_per_host(facts, active_nodes(facts))) < FAULT_TOLERANT_NODES_MIN:
+    if len(one_node_per_host(facts, active_nodes(facts))) < FAULT_TOLERANT_NODES_MIN:
         return
     for topic in sorted(facts.topics, key=lambda each: is_internal(each.name)):
         if topic.replication_factor == 1:

@@ -7,12 +7,12 @@ from collections.abc import Iterator
 from streamlog.model.text import format_duration
 from streamlog.tools.doctor.facts import ClusterFacts
 from streamlog.tools.doctor.finding import Symptom, command
-from streamlog.tools.doctor.protection import ClusterProtection
+from streamlog.tools.doctor.protection import ClusterSecurityState
 
 
 def certificate_expired(facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the nodes that still answer, but have an expired certificate."""
-    for left_ms, node_id in _certificates_due(facts):
+    for left_ms, node_id in _certificates_due_for_renewal(facts):
         if left_ms <= 0:
             yield _renewal_symptom(
                 f"a certificate of node {node_id} expired {format_duration(-left_ms)} ago"
@@ -21,7 +21,7 @@ def certificate_expired(facts: ClusterFacts) -> Iterator[Symptom]:
 
 def certificate_expiring(facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the nodes that report a certificate that is due for renewal."""
-    for left_ms, node_id in _certificates_due(facts):
+    for left_ms, node_id in _certificates_due_for_renewal(facts):
         if left_ms > 0:
             yield _renewal_symptom(
                 f"a certificate of node {node_id} expires in {format_duration(left_ms)}"
@@ -38,7 +38,7 @@ def certificate_refused(facts: ClusterFacts) -> Iterator[Symptom]:
             )
 
 
-def _certificates_due(facts: ClusterFacts) -> list[tuple[int, int]]:
+def _certificates_due_for_renewal(facts: ClusterFacts) -> list[tuple[int, int]]:
     """Return the milliseconds left and the node id of each certificate that is due for renewal."""
     return sorted(
         (node.security.certificate_expires_at_ms - facts.now_ms, node.node_id)
@@ -59,7 +59,7 @@ def _renewal_symptom(problem: str) -> Symptom:
 
 def cluster_open(facts: ClusterFacts) -> Iterator[Symptom]:
     """Report that the cluster is unsecured or admits clients without TLS, with the next step to take."""
-    protection = ClusterProtection.of(facts)
+    protection = ClusterSecurityState.of(facts)
     remedy = f"To secure the cluster, take this step next: {protection.next_step}."
     if protection.is_unsecured:
         yield Symptom(

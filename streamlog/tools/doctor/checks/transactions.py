@@ -30,7 +30,7 @@ def _leaders_with_transactions(
     return sorted(found, key=lambda each: -each[1].oldest_open_ms)
 
 
-def _blocked_leaders_by_id(
+def _leaders_by_blocking_transaction(
     facts: ClusterFacts,
 ) -> dict[str, list[tuple[ReplicaDescription, ReplicaTransactions]]]:
     """Group the partition leaders by the transactional id of their oldest open transaction."""
@@ -76,7 +76,7 @@ def transaction_holds_readers(facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the transactions that have blocked read-committed consumers for minutes."""
     known = {each.transactional_id: each for each in facts.transactions}
     lost = {each.transactional_id for each in facts.transactions if each.state == "lost"}
-    for name, leaders in _blocked_leaders_by_id(facts).items():
+    for name, leaders in _leaders_by_blocking_transaction(facts).items():
         if (open_ms := leaders[0][1].oldest_open_ms) < LONG_TRANSACTION_MS or name in lost:
             continue
         problem = (

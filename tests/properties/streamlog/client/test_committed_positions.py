@@ -309,7 +309,7 @@ class CommittedPositions(RuleBasedStateMachine):
         def work() -> None:
             self.commits.refuse_all(error)
             self.source.end_iteration()
-            self.source.drop_leftovers(pair)
+            self.source.drop_unreturned_records(pair)
             self.progress.drop_partition(pair)
             self.give({pair: max(self.known[pair].stored, 0)})
 
@@ -319,10 +319,10 @@ class CommittedPositions(RuleBasedStateMachine):
     @invariant()
     def done_is_not_beyond_what_was_handed_out(self) -> None:
         for pair in PAIRS:
-            done, handed = self.progress.done_offset(pair), self.progress.returned_offset(pair)
+            done, handed = self.progress.processed_offset(pair), self.progress.returned_offset(pair)
             assert done is not None
             assert handed is not None
-            if not self.progress._moved:
+            if not self.progress._repositioned_partitions:
                 assert done <= handed
 
 

@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
-from streamlog.client.groups.worker_lanes import KeyLanes
+from streamlog.client.groups.worker_lanes import KeyOrderedQueue
 from streamlog.client.groups.worker_progress import PartitionProgress, TrackedRecord
 
 Work = tuple[str, str | None, int]
@@ -26,7 +26,7 @@ def test_only_the_done_prefix_counts(gaps: list[int], order: object) -> None:
         offset += gap
         taken.append(progress.track(offset))
     assert progress.position is None
-    assert progress.resume_at == taken[0].offset
+    assert progress.resume_offset == taken[0].offset
     shuffled = list(taken)
     order.shuffle(shuffled)  # type: ignore[attr-defined]
     finished: list[TrackedRecord] = []
@@ -40,10 +40,12 @@ def test_only_the_done_prefix_counts(gaps: list[int], order: object) -> None:
         assert progress.position == (taken[prefix - 1].offset + 1 if prefix else None)
         assert moved == (progress.position != before)
         before = progress.position
-        assert progress.window_size == len(taken) - prefix
-        assert sum(not each.is_done for each in progress._window) == len(taken) - len(finished)
+        assert progress.tracked_record_count == len(taken) - prefix
+        assert sum(not each.is_done for each in progress._tracked_records) == len(taken) - len(
+            finished
+        )
         left = [record.offset for record in taken if record not in finished]
-        assert progress.resume_at == (left[0] if left else taken[-1].offset + 1)
+        assert progress.resume_offset == (left[0] if left else taken[-1].offset + 1)
 
 
 class Lanes(RuleBasedStateMachine):
@@ -51,7 +53,7 @@ class Lanes(RuleBasedStateMachine):
 
     def __init__(self) -> None:
         super().__init__()
-        self.lanes: KeyLanes[Work] = KeyLanes()
+        self.lanes: KeyOrderedQueue[Work] = KeyOrderedQueue()
         self.waiting: list[Work] = []
         self.running: list[Work] = []
         self.added = 0

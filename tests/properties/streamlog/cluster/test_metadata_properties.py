@@ -18,7 +18,7 @@ from streamlog.cluster.metadata.records import (
     Record,
     RegisterNode,
 )
-from streamlog.cluster.metadata.state import BootstrapRecord, adjust_loads
+from streamlog.cluster.metadata.state import BootstrapRecord, adjust_node_loads
 from streamlog.model.errors import StreamlogError
 
 BOOTSTRAP_RECORD = BootstrapRecord(
@@ -137,7 +137,7 @@ class MetadataLives(RuleBasedStateMachine):
         assert {t.name: t for t in state.topics.values()} == dict(state.topics_by_name)
         assert state.partition_count == sum(count for count, _ in self.topics.values())
         every = [p for topic in state.topics.values() for p in topic.partitions]
-        assert dict(state.loads) == adjust_loads({}, every)
+        assert dict(state.loads) == adjust_node_loads({}, every)
         replica_ids = [node.metadata_replica_id for node in state.nodes.values()]
         assert len(set(replica_ids)) == len(replica_ids)
         for topic in state.topics.values():

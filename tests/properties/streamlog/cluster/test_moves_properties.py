@@ -24,7 +24,7 @@ from replication.types import DirectoryId, Membership, NodeId, Position, Replica
 from streamlog.cluster.membership_steps import (
     ChangeMembers,
     HandOverLeadership,
-    MembersReached,
+    MembershipChangeDone,
     next_membership_step,
 )
 from streamlog.cluster.metadata import moves
@@ -129,7 +129,7 @@ class Moves(RuleBasedStateMachine):
         here = [each for each in kept if each.node_id == node_id]
         newest = max(here, key=lambda each: each.replica_id, default=None)
         if newest is not None and self.hosted.get(node_id) not in kept:
-            if partition.placed_offset(newest) < self.through[node_id]:
+            if partition.metadata_offset_of_placement(newest) < self.through[node_id]:
                 if newest in partition.replicas:
                     self.do(RenewReplica(partition.topic_id, 0, newest.replica_id))
             elif newest in partition.replicas or partition.is_initial_member(newest):
@@ -168,7 +168,7 @@ class Moves(RuleBasedStateMachine):
                     self.members = to
             case HandOverLeadership(to):
                 self.leader = to[0].node_id
-            case MembersReached():
+            case MembershipChangeDone():
                 ids = tuple(each.replica_id for each in target.voters)
                 self.reports.append(SettledGroup(partition.topic_id, 0, target.version, ids))
             case _:

@@ -233,7 +233,7 @@ def test_frames_with_slots_have_their_positions_and_offsets(entries, slot_bits, 
         assert batch.read_size_and_positions(frames[-1], 0)[1:] == expected[-1]
     run = b"".join(frames)
     assert [(each.base, each.end) for each in agreed(ENTRIES.split, group, run)[0]] == expected
-    assert agreed(batch.drop_offsetless_frames, run, slot_bits) == b"".join(visible)
+    assert agreed(batch.drop_frames_without_offsets, run, slot_bits) == b"".join(visible)
     if frames:
         assert "slot bits, not 0" in agreed(ENTRIES.split, GROUP, run)
 

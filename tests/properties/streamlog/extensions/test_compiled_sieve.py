@@ -196,8 +196,8 @@ def cleaned(frames, given_pass):
     while rewriter.end < ends[-1]:
         written.append(rewriter.feed(read(rewriter.end)))
     written.append(rewriter.finish())
-    costs = [sieve.cost_bytes(read(offset)) for offset in (0, *ends[:-1])]
-    return costs, survives, rewriter.removed_count, rewriter.first_tombstone, written
+    costs = [sieve.cleaning_cost_bytes(read(offset)) for offset in (0, *ends[:-1])]
+    return costs, survives, rewriter.removed_record_count, rewriter.first_tombstone, written
 
 
 def outcome(frames, given_pass, codec):

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
 from replication.types import Position
-from streamlog.queues.core.dispatcher import ClockReading, QueueDispatcher, allows_runs
+from streamlog.queues.core.dispatcher import ClockReading, QueueDispatcher, allows_message_runs
 from streamlog.queues.core.open_messages import LeaseOptions
 from streamlog.queues.core.state import DEAD, DELAYED, LEASED, READY, MessageRange, QueueMachine
 from streamlog.queues.v1.owner_pb2 import Owner
@@ -194,7 +194,7 @@ class DispatcherAgainstModel(RuleBasedStateMachine):
             )
             self.model.jobs.append(Job(id_, key, priority, self.now_ms + (life_ms or 1e9)))
 
-    @precondition(lambda self: allows_runs(self.dispatcher.config))
+    @precondition(lambda self: allows_message_runs(self.dispatcher.config))
     @rule(keys=st.lists(st.integers(0, 2), min_size=1, max_size=7))
     def admit_a_run(self, keys):
         first, self.model.admitted = self.model.admitted, self.model.admitted + len(keys)
@@ -253,7 +253,7 @@ class DispatcherAgainstModel(RuleBasedStateMachine):
 
     @rule(session=st.integers(1, 2))
     def disconnect(self, session):
-        self.dispatcher.end_session_leases(session, self.now)
+        self.dispatcher.end_stream_leases(session, self.now)
         for job in self.model.jobs:
             if job.phase == LEASED and job.session == session:
                 self.model.fail(job, 0, self.now_ms)
@@ -262,7 +262,7 @@ class DispatcherAgainstModel(RuleBasedStateMachine):
     def trim(self, back):
         start = self.model.admitted - back
         gone = [j for j in self.model.jobs if j.id < start and j.phase in (READY, DELAYED)]
-        assert self.dispatcher.drop_waiting((1, 0), start) == len(gone)
+        assert self.dispatcher.drop_waiting_below((1, 0), start) == len(gone)
         self.model.jobs = [job for job in self.model.jobs if job not in gone]
         self.model.deleted += len(gone)
 
@@ -292,7 +292,7 @@ class DispatcherAgainstModel(RuleBasedStateMachine):
             row = held.row_of(job.id)
             assert row is not None
             if held.messages[row].run:
-                held.isolate(row, job.id, 1)
+                held.split_out_range(row, job.id, 1)
                 held.replace_with_message(
                     job.id, held.messages[job.id]._replace(key_hash=job.key, run=0)
                 )
@@ -340,7 +340,7 @@ class DispatcherAgainstModel(RuleBasedStateMachine):
             assert (ids_of(sorted(ids)), held.counts[phase]) == (expected, len(expected))
         offered = ids_of(held.in_delivery_order(frozenset({(1, 0)}), several_per_key=False))
         assert offered == [job.id for job in self.model.offered()]
-        assert held.has_offers() == bool(offered)
+        assert held.has_deliverable() == bool(offered)
 
     @invariant()
     def every_message_is_in_exactly_one_count(self):

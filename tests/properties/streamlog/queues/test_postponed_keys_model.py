@@ -54,7 +54,7 @@ class PostponingAgainstLog(RuleBasedStateMachine):
         postponed = self.queue.postponed
         if key := next(postponed.keys_with_room(), None):
             postponed.move_to_back(key)
-            start, admit = postponed.start_of(key), partial(self.queue.admit, now=NOW)
+            start, admit = postponed.first_postponed_offset(key), partial(self.queue.admit, now=NOW)
             assert start is not None
             offsets = range(start, start + length)
             assert postponed.resume(AT, offsets, self.log[start:][:length], admit) == 0

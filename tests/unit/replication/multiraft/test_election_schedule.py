@@ -111,12 +111,12 @@ def test_the_oldest_wait_for_the_disk_is_known() -> None:
     writes.on_write_started(GroupId(1), 10.0)
     writes.on_write_started(GroupId(2), 20.0)
     writes.on_write_started(GroupId(1), 30.0)
-    assert writes.oldest_ms() == 10.0
+    assert writes.longest_wait_began_ms() == 10.0
     writes.on_write_completed(GroupId(1), 40.0, all_durable=False)
-    assert writes.oldest_ms() == 20.0
+    assert writes.longest_wait_began_ms() == 20.0
     writes.discount_pause(5.0)
-    assert writes.oldest_ms() == 25.0
+    assert writes.longest_wait_began_ms() == 25.0
     writes.on_write_completed(GroupId(2), 50.0, all_durable=True)
     writes.forget(GroupId(1))
-    assert writes.oldest_ms() is None
+    assert writes.longest_wait_began_ms() is None
     assert len(writes) == 0

@@ -11,8 +11,8 @@ from hypothesis import strategies as st
 from replication.multiraft.heartbeat_sets import (
     ReceivedHeartbeatSet,
     SentHeartbeatSet,
-    hash_of_member,
-    hash_of_set,
+    hash_of_group_and_term,
+    hash_of_led_groups,
 )
 from replication.transport.messages import HeartbeatAnswer, LedGroup
 from replication.types import GroupId, ReplicaId, Term
@@ -123,8 +123,10 @@ def test_the_hash_is_of_the_set_and_not_of_its_history() -> None:
     led.add(GroupId(5), Term(9), LEADER)
     led.remove(GroupId(6))
     led.remove(GroupId(6))
-    assert led.build_heartbeat(BOOT).set_hash == hash_of_set([_led(7, 7), _led(5, 9)])
-    assert hash_of_member(GroupId(1), Term(2)) != hash_of_member(GroupId(2), Term(1))
+    assert led.build_heartbeat(BOOT).set_hash == hash_of_led_groups([_led(7, 7), _led(5, 9)])
+    assert hash_of_group_and_term(GroupId(1), Term(2)) != hash_of_group_and_term(
+        GroupId(2), Term(1)
+    )
 
 
 def test_a_new_process_of_the_leader_does_not_match() -> None:
@@ -169,8 +171,8 @@ def test_a_group_that_is_not_followed_any_more_is_refused() -> None:
     led, followed = SentHeartbeatSet(), ReceivedHeartbeatSet()
     led.add(GroupId(1), Term(1), LEADER)
     _agree(led, followed)
-    followed.unfollow(GroupId(1))
-    followed.unfollow(GroupId(1))
+    followed.mark_not_followed(GroupId(1))
+    followed.mark_not_followed(GroupId(1))
     assert followed.matches(led.build_heartbeat(BOOT))
     assert list(followed.refused) == [1]
     assert followed.followed == {}

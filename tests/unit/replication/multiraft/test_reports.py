@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from replication.multiraft import directory as directory_module
-from replication.multiraft.directory import LeaderDirectory, decode_feed
+from replication.multiraft.directory import LeaderDirectory, decode_leader_changes
 from replication.multiraft.mesh import FALLBACK_NEIGHBOURS_PER_BEAT, NeighbourMesh
 from replication.multiraft.reports import (
     LEADERS_OVER_BUDGET,
@@ -58,9 +58,9 @@ def test_the_bytes_of_the_feed():
     directory = LeaderDirectory(10)
     directory.record_announcement(elected(7, 258, 3))
     data = bytes.fromhex("0700000000000000 0201000000000000 03000000")
-    assert directory.read_feed(0, 10) == (data, 1)
+    assert directory.read_leader_changes(0, 10) == (data, 1)
     with pytest.raises(ProtocolError, match="19 bytes"):
-        decode_feed(data[1:])
+        decode_leader_changes(data[1:])
 
 
 @pytest.mark.parametrize("seed", range(10))
@@ -71,7 +71,7 @@ def test_a_reader_catches_up_despite_delays_losses_compactions_and_restarts(seed
 
     def answer(cursor):
         report = writer.build_report(cursor, 0)
-        for announcement in decode_feed(report.leaders):
+        for announcement in decode_leader_changes(report.leaders):
             copy.record_announcement(announcement)
         reader.record_report(CONTROLLER, report, 0)
 
@@ -81,7 +81,7 @@ def test_a_reader_catches_up_despite_delays_losses_compactions_and_restarts(seed
             writer = ClusterReportWriter(1 + term, directory)
         directory.record_announcement(elected(rng.randrange(12), term, rng.choice(NODES)))
         live = {CONTROLLER, rng.choice(NODES[1:3])}
-        writer.begin_interval(live)
+        writer.begin_heartbeat_interval(live)
         in_flight.append(reader.cursor(CONTROLLER))
         if rng.random() < 0.1:
             reader.expire(1)
@@ -104,7 +104,7 @@ def test_the_feed_drops_deleted_groups():
     directory = LeaderDirectory(10_000, lambda groups: [each for each in groups if each != 5])
     for group_id in range(directory_module.FEED_SLACK):
         directory.record_announcement(elected(group_id, 1, 1))
-    assert decode_feed(directory.read_feed(0, 10_000)[0]) == [elected(5, 1, 1)]
+    assert decode_leader_changes(directory.read_leader_changes(0, 10_000)[0]) == [elected(5, 1, 1)]
 
 
 def test_many_new_readers_share_a_budget():
@@ -113,7 +113,7 @@ def test_many_new_readers_share_a_budget():
         directory.record_announcement(elected(group_id, 1, 1))
     writer, full = ClusterReportWriter(1, directory), LEADERS_PER_BEAT // LEADERS_PER_REPORT
     for _ in range(2):
-        writer.begin_interval([CONTROLLER])
+        writer.begin_heartbeat_interval([CONTROLLER])
         ends = [writer.build_report(None, 0).cursor.leaders_end for _ in range(full + 1)]
         assert ends == [*full * [LEADERS_PER_REPORT], LEADERS_OVER_BUDGET]
 
@@ -129,7 +129,7 @@ def test_a_controller_reports_only_after_it_has_heard_half_of_the_nodes_for_a_ti
 
 def test_a_node_without_reports_adds_neighbours_gradually():
     mesh, writer = mesh_of(50), ClusterReportWriter(1, LeaderDirectory(1))
-    writer.begin_interval(NODES)
+    writer.begin_heartbeat_interval(NODES)
     mesh.on_report_received(1, writer.build_report(None, 0))
     beat(mesh, BEATS_PER_TIMEOUT + 1)
     assert mesh.neighbours() == [1, *range(51, 51 + FALLBACK_NEIGHBOURS_PER_BEAT)]

@@ -7,8 +7,8 @@ import pytest
 from replication.raft.membership_change import (
     MembershipHistory,
     change_refusal_reason,
-    first_membership_of_change,
-    leave_joint,
+    first_step_towards_membership,
+    leave_joint_consensus,
 )
 from replication.types import DirectoryId, Membership, NodeId, Position, Replica, ReplicaId
 
@@ -45,20 +45,20 @@ def test_voters_change_jointly_and_learners_alone() -> None:
     """Another set of voters goes through a joint configuration and out of it; learners do not."""
     target = Membership(_replicas(1, 2, 4), (), _replicas(3))
     assert change_refusal_reason(THREE, target, [ReplicaId(4)]) is None
-    joint = first_membership_of_change(THREE, target)
+    joint = first_step_towards_membership(THREE, target)
     assert joint == Membership(target.voters, THREE.voters, target.learners)
-    assert leave_joint(joint) == target
+    assert leave_joint_consensus(joint) == target
     more = Membership(THREE.voters, (), _replicas(4, 5, 6))
-    assert first_membership_of_change(THREE, more) == more
+    assert first_step_towards_membership(THREE, more) == more
 
 
 def test_an_older_wish_does_not_undo_a_newer_one() -> None:
     """The version stays through the joint configuration, and what has a lower one is refused: a
     leader that has not heard of the newest wish might bring back replicas that are deleted."""
     newer = Membership(_replicas(1, 2, 4), version=2)
-    joint = first_membership_of_change(THREE, newer)
+    joint = first_step_towards_membership(THREE, newer)
     assert joint.version == 2
-    assert leave_joint(joint) == newer
+    assert leave_joint_consensus(joint) == newer
     older = Membership(THREE.voters, version=1)
     said = change_refusal_reason(newer, older, [ReplicaId(3)])
     assert said == "version 2 is in force, 1 is older"

@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from replication.raft.quorum import has_quorum, joint_majority_end, majority_end
+from replication.raft.quorum import end_reached_by_majority, has_quorum, joint_majority_end
 from replication.types import DirectoryId, Membership, NodeId, Position, Replica, ReplicaId
 
 ENDS = st.lists(st.integers(0, 9).map(Position), min_size=1, max_size=7)
@@ -29,7 +29,7 @@ def _replicas(ids: set[int]) -> tuple[Replica, ...]:
 @given(ENDS)
 def test_a_majority_has_reached_the_end(ends: list[Position]) -> None:
     """The sorted index is the counted end, for even and odd numbers of voters."""
-    assert majority_end(list(ends)) == counted_end(ends)
+    assert end_reached_by_majority(list(ends)) == counted_end(ends)
 
 
 @given(ENDS, ENDS)

@@ -21,7 +21,7 @@ from replication.raft.events import (
 from replication.raft.messages import AppendEntries, AppendEntriesResponse, VoteRequest
 from replication.raft.recovery_epochs import (
     RECOVERY_EPOCH_BITS,
-    first_term_after,
+    first_term_of_next_epoch,
     recovery_epoch_of,
 )
 from replication.raft.replica import RaftReplica
@@ -62,11 +62,11 @@ def test_the_first_term_of_an_era() -> None:
     assert (
         recovery_epoch_of(Term(0)) == recovery_epoch_of(Term((1 << RECOVERY_EPOCH_BITS) - 1)) == 0
     )
-    first = first_term_after(Term(17), ONE)
+    first = first_term_of_next_epoch(Term(17), ONE)
     assert first > (1 << RECOVERY_EPOCH_BITS)
     assert recovery_epoch_of(first) == 1
-    assert first != first_term_after(Term(17), TWO)
-    assert recovery_epoch_of(first_term_after(first, THREE)) == 2
+    assert first != first_term_of_next_epoch(Term(17), TWO)
+    assert recovery_epoch_of(first_term_of_next_epoch(first, THREE)) == 2
 
 
 def test_term_vote_and_entry_are_written_first() -> None:
@@ -79,7 +79,7 @@ def test_term_vote_and_entry_are_written_first() -> None:
     ]
     hard = next(e for e in effects if isinstance(e, PersistHardState))
     entry = next(e for e in effects if isinstance(e, AppendControl))
-    assert hard.state == HardState(first_term_after(Term(2), THREE), THREE)
+    assert hard.state == HardState(first_term_of_next_epoch(Term(2), THREE), THREE)
     assert (entry.base, entry.term, entry.body) == (5, hard.state.term, members([3]))
     assert replica.end == LogPosition(hard.state.term, Position(6))
     roles: list[Role] = []
@@ -107,7 +107,7 @@ def test_refusals(replica: RaftReplica, survivors: tuple[ReplicaId, ...], reason
 def test_one_that_was_left_behind_does_not_begin_an_era_of_its_own() -> None:
     """It has heard that the group went on without it."""
     replica = core()
-    replica.step(LeaderAnnounced(first_term_after(Term(2), ONE)))
+    replica.step(LeaderAnnounced(first_term_of_next_epoch(Term(2), ONE)))
     assert (
         replica.forced_recovery_refusal((THREE,))
         == "an earlier forced recovery has already left it behind"
@@ -168,7 +168,7 @@ def test_a_log_that_starts_above_what_the_era_has_asks_for_a_copy() -> None:
     """The lost majority had let go of offsets that the survivor still has: entries behind them
     would leave a hole that nobody sees."""
     replica = core(start=3, end=5)
-    term = first_term_after(Term(2), ONE)
+    term = first_term_of_next_epoch(Term(2), ONE)
     replica.step(LeaderHeartbeatReceived(ONE, term))
     probe = AppendEntries(
         ONE, THREE, term, LogPosition(Term(1), Position(2)), Position(0), Position(0)
@@ -181,7 +181,7 @@ def test_a_log_that_starts_above_what_the_era_has_asks_for_a_copy() -> None:
 def test_a_match_across_eras_is_what_was_compared() -> None:
     """Not what is committed here: that may be what the survivor never had."""
     replica = core(start=1, end=5)
-    term = first_term_after(Term(2), ONE)
+    term = first_term_of_next_epoch(Term(2), ONE)
     probe = AppendEntries(
         ONE, THREE, term, LogPosition(Term(1), Position(1)), Position(0), Position(0)
     )

@@ -93,9 +93,9 @@ def test_a_leader_finds_the_greatest_common_point(logs: tuple[Entries, Entries])
     common = [p for p in boundaries(logs[0]) if p in boundaries(logs[1])]
     foreign = {term for term, _ in logs[1]} - {term for term, _ in logs[0]}
     asked, rounds = leader.end, 0
-    while not follower.has_position(asked):
+    while not follower.has_matching_entry(asked):
         rounds += 1
-        hint = follower.latest_at_or_below(asked)
+        hint = follower.last_possible_match(asked)
         assert hint is not None
         assert hint.end <= asked.end
         assert hint.term <= asked.term

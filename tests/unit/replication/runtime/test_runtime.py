@@ -636,7 +636,7 @@ async def test_stop_fails_what_waits_for_a_majority(*, asked: bool) -> None:
     bench = await started()
     bench.group.confirm_reads = False
     tasks = bench.send("?a", "!a")
-    confirming = bench.runtime._confirmations
+    confirming = bench.runtime._read_barrier_tasks
     while not confirming:
         await asyncio.sleep(0)
     if asked:

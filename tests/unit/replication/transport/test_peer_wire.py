@@ -54,9 +54,9 @@ POSITION = LogPosition(Term(4), Position(2**40))
 def test_control_requests(message: wire.ControlMessage) -> None:
     """Each kind of request of the control stream survives the wire."""
     request = pb.ControlRequest()
-    wire.add_control(request, GROUP, message)
+    wire.add_to_control_request(request, GROUP, message)
     read = wire.parse(pb.ControlRequest(), request.SerializeToString())
-    assert wire.read_control(read) == [(GROUP, message)]
+    assert wire.read_control_request(read) == [(GROUP, message)]
 
 
 @pytest.mark.parametrize(
@@ -84,7 +84,7 @@ def test_appends_written_by_hand_are_what_protobuf_reads() -> None:
         ),
     ]
     read = wire.parse(pb.AppendRequest(), wire.encode_append_request(appends))
-    assert [wire.read_append(append) for append in read.appends] == appends
+    assert [wire.read_append_entries(append) for append in read.appends] == appends
 
 
 def test_append_replies() -> None:

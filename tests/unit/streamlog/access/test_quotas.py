@@ -9,7 +9,7 @@ import pytest
 from jepsen_like.sim.ports.scheduler import silence
 from replication.ports import CallFailed
 from streamlog.access.quotas import KEEP_ALIVE_METHODS
-from streamlog.cluster.calls import refusal_of
+from streamlog.cluster.calls import decode_remote_error
 from streamlog.model.access.entries import Quota
 from streamlog.model.access.rules import KAFKA_RULES, RULES, QuotaKind
 from tests.support.processes.raw_client import good_batch
@@ -102,7 +102,7 @@ def test_calls_wait_a_second_and_are_refused_then(world, quota, rate, method, fi
     async def burst(token):
         calls = (world.calling(method, token, **fields) for _ in range(30))
         answers = await asyncio.gather(*calls, return_exceptions=True)
-        return [refusal_of(each) for each in answers if isinstance(each, CallFailed)]
+        return [decode_remote_error(each) for each in answers if isinstance(each, CallFailed)]
 
     refusals = world.complete(burst(token))
     assert 17 <= len(refusals) <= 21

@@ -18,7 +18,7 @@ async def server(tmp_path):
 
 def pool_of(*protocols):
     listeners = (ListenerConfig(each, each, f"{HOST}:{n}") for n, each in enumerate(protocols, 1))
-    return pool.ConnectionPool(NodeConfig(listeners=tuple(listeners)), 1_000)
+    return pool.ConnectionLimitPool(NodeConfig(listeners=tuple(listeners)), 1_000)
 
 
 def test_grpc_keeps_a_fixed_share():

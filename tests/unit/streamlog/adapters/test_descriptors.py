@@ -85,7 +85,7 @@ async def test_the_disk_waits_for_a_descriptor(tmp_path: Path, operation: str) -
     with no_free_descriptor():
         waiting = asyncio.ensure_future(OPERATIONS[operation](disk))
         async with asyncio.timeout(PATIENCE_S):
-            while not disk.descriptor_waits and not waiting.done():
+            while not disk.descriptor_wait_count and not waiting.done():
                 await asyncio.sleep(0.01)
         assert not waiting.done()
     await asyncio.wait_for(waiting, PATIENCE_S)

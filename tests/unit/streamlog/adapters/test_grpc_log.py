@@ -16,7 +16,7 @@ def test_only_a_peer_that_did_not_call_is_named_and_once(called_in: int) -> None
     """The call may come in the period before its connection is read of, or in the one after."""
     calls, named = SilentConnectionDetector(), []
     for period in range(8):
-        named += calls.start_next_period()
+        named += calls.collect_silent_connections()
         if period == 1:
             for peer in (PROBE, SILENT, CALLING):
                 calls.on_handshake_done(peer, 9092)

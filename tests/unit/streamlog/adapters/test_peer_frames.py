@@ -18,9 +18,9 @@ from streamlog.adapters.peers.frames import (
     FrameType,
     MalformedStream,
     MessageTooLarge,
-    client_preface,
-    end_frame,
-    frame_header,
+    encode_client_preface,
+    encode_end_frame,
+    encode_frame_header,
     parse_end_payload,
     read_client_preface,
 )
@@ -30,7 +30,7 @@ _SIZES = st.one_of(st.integers(0, 20), st.integers(0, 20_000))
 
 
 def message(payload: bytes) -> bytes:
-    return frame_header(FrameType.MESSAGE, len(payload)) + payload
+    return encode_frame_header(FrameType.MESSAGE, len(payload)) + payload
 
 
 @pytest.mark.long
@@ -44,7 +44,7 @@ def test_any_chunking_yields_the_same_messages(
 ) -> None:
     """The frames are those that were written, whatever the pieces they arrive in."""
     payloads = [bytes((seed + n + i) % 251 for i in range(size)) for n, size in enumerate(sizes)]
-    stream = b"".join(map(message, payloads)) + frame_header(FrameType.HALF_CLOSE, 0)
+    stream = b"".join(map(message, payloads)) + encode_frame_header(FrameType.HALF_CLOSE, 0)
     places = sorted({cut % (len(stream) + 1) for cut in cuts} | {0, len(stream)})
     reader = FrameReader(LIMIT)
     got = [
@@ -62,7 +62,7 @@ def test_byte_by_byte_costs_no_object_a_byte() -> None:
     stream = message(bytes(50_000))
     for i in range(len(stream) - 1):
         assert not list(reader.feed(stream[i : i + 1]))
-    assert len(reader._chunks) == 1
+    assert len(reader._payload_chunks) == 1
     assert list(reader.feed(stream[-1:])) == [(FrameType.MESSAGE, bytes(50_000))]
 
 
@@ -83,13 +83,13 @@ def test_frames_that_are_none(header: bytes) -> None:
     with pytest.raises(MalformedStream, match="type"):
         list(FrameReader(LIMIT).feed(header))
     with pytest.raises(MalformedStream, match="type 3"):
-        list(FrameReader(LIMIT).feed(frame_header(FrameType.END, 100_000)))
+        list(FrameReader(LIMIT).feed(encode_frame_header(FrameType.END, 100_000)))
 
 
 @given(cut=st.integers(0, 60), rest=st.binary(max_size=10))
 def test_a_preface_is_whole_or_more_must_come(cut: int, rest: bytes) -> None:
     """No prefix of it is taken for it or refused."""
-    whole = client_preface(5, "/replication.v1.PeerService/Append")
+    whole = encode_client_preface(5, "/replication.v1.PeerService/Append")
     if cut < len(whole):
         assert read_client_preface(whole[:cut]) is None
     assert read_client_preface(whole + rest) == (
@@ -114,7 +114,7 @@ def test_no_bytes_break_the_reader(data: bytes) -> None:
 )
 def test_a_status_comes_back(code: StatusCode, text: str, details: bytes) -> None:
     """Code, message (cut at its bound) and details."""
-    ((kind, payload),) = FrameReader(0).feed(end_frame(CallFailed(code, text, details)))
+    ((kind, payload),) = FrameReader(0).feed(encode_end_frame(CallFailed(code, text, details)))
     assert kind is FrameType.END
     failure = parse_end_payload(payload)
     assert failure is not None
@@ -125,7 +125,9 @@ def test_a_status_comes_back(code: StatusCode, text: str, details: bytes) -> Non
 def test_details_that_are_too_long_are_left_out() -> None:
     """As over gRPC; the status itself arrives."""
     long = bytes(DETAILS_BYTES_MAX + 1)
-    ((_, payload),) = FrameReader(0).feed(end_frame(CallFailed(StatusCode.ABORTED, "x", long)))
+    ((_, payload),) = FrameReader(0).feed(
+        encode_end_frame(CallFailed(StatusCode.ABORTED, "x", long))
+    )
     failure = parse_end_payload(payload)
     assert failure is not None
     assert (failure.code, failure.details) == (StatusCode.ABORTED, b"")
@@ -136,10 +138,10 @@ def test_the_documented_bytes() -> None:
     document = (Path(__file__).parents[4] / "docs" / "internals" / "peer-streams.md").read_text()
     failure = CallFailed(StatusCode.NOT_FOUND, "no", b"\x08")
     for what, data in (
-        ("client's preface for `/a.B/C`, listener id 1", client_preface(1, "/a.B/C")),
+        ("client's preface for `/a.B/C`, listener id 1", encode_client_preface(1, "/a.B/C")),
         ("message `hello`", message(b"hello")),
-        ("half-close", frame_header(FrameType.HALF_CLOSE, 0)),
-        ("end, OK", end_frame(None)),
-        ("end, NOT_FOUND, `no`, details `08`", end_frame(failure)),
+        ("half-close", encode_frame_header(FrameType.HALF_CLOSE, 0)),
+        ("end, OK", encode_end_frame(None)),
+        ("end, NOT_FOUND, `no`, details `08`", encode_end_frame(failure)),
     ):
         assert f"| {what} | `{data.hex(' ')}` |" in document

@@ -27,7 +27,7 @@ from replication.ports import (
 from replication.v1 import peer_service_pb2 as pb
 from streamlog.adapters.grpc import client as grpc_client
 from streamlog.adapters.grpc import server as grpc_server
-from streamlog.adapters.network import NodeAndClientListener, NodeNetwork
+from streamlog.adapters.network import ClientAndPeerListener, NodeNetwork
 from streamlog.adapters.peers import client as peer_client
 from streamlog.adapters.peers import endpoints as peer_endpoints
 from streamlog.adapters.peers import protocol as peer_protocol
@@ -39,9 +39,9 @@ from streamlog.adapters.peers.frames import (
     SERVER_PREFACE,
     VERSION,
     FrameType,
-    client_preface,
-    end_frame,
-    frame_header,
+    encode_client_preface,
+    encode_end_frame,
+    encode_frame_header,
 )
 from streamlog.client.connections import grpc_transport
 from streamlog.model.settings.node import NodeConfig
@@ -93,7 +93,7 @@ class Node:
         self.entered = asyncio.Event()
         self.go_on = asyncio.Event()
         self.address = ""
-        self.listener: NodeAndClientListener
+        self.listener: ClientAndPeerListener
         self.channel: PeerChannel
 
     def service(self) -> Service:
@@ -102,7 +102,7 @@ class Node:
 
     async def listen(self, address: str = "127.0.0.1:0") -> None:
         listener = await self.network.listen(address, [self.service()])
-        assert isinstance(listener, NodeAndClientListener)
+        assert isinstance(listener, ClientAndPeerListener)
         self.listener = listener
         self.address = self.listener.address
         self.channel = self.network.connect(self.address)
@@ -122,11 +122,11 @@ class Node:
         """Its channel takes this for the node's."""
         port = server.sockets[0].getsockname()[1]
         endpoint = pb.PeerEndpointResponse(port=port, version=VERSION)
-        self.network._endpoints.cached[self.address] = endpoint
+        self.network._peer_endpoint_cache.cached[self.address] = endpoint
 
     def preface(self, method: str) -> bytes:
         """What a caller says first."""
-        return client_preface(self.endpoint.listener_id, method)
+        return encode_client_preface(self.endpoint.listener_id, method)
 
     @asynccontextmanager
     async def raw(self) -> AsyncIterator[tuple[asyncio.StreamReader, asyncio.StreamWriter]]:
@@ -293,9 +293,9 @@ async def test_a_restarted_peer_is_found_on_its_new_port() -> None:
         squatter.bind(("127.0.0.1", old.port))
         await again.listen(address)
         again.channel = caller.connect(address)
-        caller._endpoints.cached[address] = old
+        caller._peer_endpoint_cache.cached[address] = old
         assert await again.works()
-        assert caller._endpoints.cached[address] == again.endpoint != old
+        assert caller._peer_endpoint_cache.cached[address] == again.endpoint != old
     await again.close()
 
 
@@ -305,7 +305,7 @@ async def test_a_port_that_another_node_has_by_now() -> None:
         moved = pb.PeerEndpointResponse(
             port=other.endpoint.port, version=VERSION, listener_id=node.endpoint.listener_id
         )
-        node.network._endpoints.cached[node.address] = moved
+        node.network._peer_endpoint_cache.cached[node.address] = moved
         failure = await failure_of(node.channel.stream(ECHO).receive())
         assert failure.code is StatusCode.UNAVAILABLE
         assert await node.works()
@@ -382,10 +382,14 @@ async def test_the_direct_port_is_bound_where_bind_says() -> None:
         (SERVER_PREFACE[:-1] + b"\x09", "version 9"),
         (SERVER_PREFACE + bytes(8) + b"\x00", "ASCII"),
         (SERVER_PREFACE + bytes(8) + b"\x02\xc3\xa4", "ASCII"),
-        (client_preface(LISTENER, ECHO) + b"\x00\x00\x00\x00\x07", "type 7"),
-        (client_preface(LISTENER, ECHO) + b"\x01\x00\x00\x00\x02x", "type 2"),
-        (client_preface(LISTENER, ECHO) + end_frame(None), "END"),
-        (client_preface(LISTENER, ECHO) + 2 * frame_header(FrameType.HALF_CLOSE, 0), "HALF_CLOSE"),
+        (encode_client_preface(LISTENER, ECHO) + b"\x00\x00\x00\x00\x07", "type 7"),
+        (encode_client_preface(LISTENER, ECHO) + b"\x01\x00\x00\x00\x02x", "type 2"),
+        (encode_client_preface(LISTENER, ECHO) + encode_end_frame(None), "END"),
+        (
+            encode_client_preface(LISTENER, ECHO)
+            + 2 * encode_frame_header(FrameType.HALF_CLOSE, 0),
+            "HALF_CLOSE",
+        ),
     ],
 )
 @pytest.mark.usefixtures("first_listener")
@@ -396,7 +400,7 @@ async def test_what_no_peer_sends(
     with caplog.at_level(logging.WARNING, "streamlog.adapters"):
         async with node.raw() as (reader, writer):
             writer.write(sent)
-            assert len(await all_bytes(reader)) <= len(SERVER_PREFACE + end_frame(None))
+            assert len(await all_bytes(reader)) <= len(SERVER_PREFACE + encode_end_frame(None))
     (record,) = (each for each in caplog.records if each.name == peer_server.__name__)
     assert record.getMessage() == "peer_stream_malformed"
     assert reason in record.__dict__["reason"]
@@ -438,8 +442,8 @@ async def test_a_client_that_never_closes(node: Node, monkeypatch: pytest.Monkey
     garbage included."""
     monkeypatch.setattr(peer_server, "LINGER_MS", 50)
     async with node.raw() as (reader, writer):
-        writer.write(node.preface(ECHO) + frame_header(FrameType.HALF_CLOSE, 0))
-        expected = SERVER_PREFACE + end_frame(None)
+        writer.write(node.preface(ECHO) + encode_frame_header(FrameType.HALF_CLOSE, 0))
+        expected = SERVER_PREFACE + encode_end_frame(None)
         assert await reader.readexactly(len(expected)) == expected
         writer.write(bytes(100_000))
         assert await all_bytes(reader) == b""
@@ -545,10 +549,12 @@ async def test_unread_messages_are_bounded(node: Node) -> None:
 async def test_the_connection_breaks_within_a_message(node: Node) -> None:
     """The half message is nobody's, and the handler is cancelled; without the half-close the end
     of the connection is not the end of the messages."""
-    for rest in (b"", frame_header(FrameType.MESSAGE, 10) + b"half"):
+    for rest in (b"", encode_frame_header(FrameType.MESSAGE, 10) + b"half"):
         node.entered.clear()
         async with node.raw() as (_, writer):
-            writer.write(node.preface(STUCK) + frame_header(FrameType.MESSAGE, 1) + b"x" + rest)
+            writer.write(
+                node.preface(STUCK) + encode_frame_header(FrameType.MESSAGE, 1) + b"x" + rest
+            )
             await asyncio.wait_for(node.entered.wait(), PATIENCE_S)
         assert await asyncio.wait_for(node.ended.get(), PATIENCE_S) == "cancelled"
 
@@ -557,9 +563,9 @@ async def test_the_server_breaks_within_a_message() -> None:
     """What came whole is received, then the call fails with UNAVAILABLE."""
 
     async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        await reader.readexactly(len(client_preface(LISTENER, ECHO)))
-        whole = frame_header(FrameType.MESSAGE, 5) + b"whole"
-        writer.write(SERVER_PREFACE + whole + frame_header(FrameType.MESSAGE, 5) + b"ha")
+        await reader.readexactly(len(encode_client_preface(LISTENER, ECHO)))
+        whole = encode_frame_header(FrameType.MESSAGE, 5) + b"whole"
+        writer.write(SERVER_PREFACE + whole + encode_frame_header(FrameType.MESSAGE, 5) + b"ha")
         await closed(writer)
 
     server = await asyncio.start_server(answer, "127.0.0.1", 0)

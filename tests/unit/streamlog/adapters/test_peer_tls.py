@@ -31,7 +31,7 @@ from replication.ports import (
 )
 from replication.v1 import peer_service_pb2 as pb
 from streamlog.adapters.grpc.client import call_once
-from streamlog.adapters.network import NodeAndClientListener, NodeNetwork
+from streamlog.adapters.network import ClientAndPeerListener, NodeNetwork
 from streamlog.adapters.peers import client as peer_client
 from streamlog.adapters.peers import reuse
 from streamlog.adapters.peers import server as peer_server
@@ -41,7 +41,7 @@ from streamlog.adapters.peers.endpoints import (
     PEER_ENDPOINT_METHOD,
     PEER_SERVICE_NAME,
 )
-from streamlog.adapters.peers.frames import SERVER_PREFACE, client_preface
+from streamlog.adapters.peers.frames import SERVER_PREFACE, encode_client_preface
 from streamlog.adapters.tcp import acceptor as peer_acceptor
 from streamlog.client.connections import grpc_transport
 from streamlog.cluster import calls
@@ -71,7 +71,7 @@ NO_NODES = {
 class Node:
     """A network that listens."""
 
-    listener: NodeAndClientListener
+    listener: ClientAndPeerListener
 
     def __init__(self, config: NodeConfig, undo: AsyncExitStack) -> None:
         self.network, self._undo = NodeNetwork(config), undo
@@ -98,7 +98,7 @@ class Node:
         unary = {"Who": who, "DescribeNode": who, "Port": port}
         service = Service(calls.SERVICE, unary, {"Echo": echo}, nodes_only=True)
         listener = await self.network.listen(address, [service])
-        assert isinstance(listener, NodeAndClientListener)
+        assert isinstance(listener, ClientAndPeerListener)
         self._undo.push_async_callback(listener.close, 0)
         self.listener = listener
 
@@ -144,7 +144,7 @@ class Node:
     async def serves(self, context: ssl.SSLContext | None) -> bool:
         """It begins a call for such a caller."""
         with suppress(OSError):
-            preface = client_preface(self.listener.peer_endpoint.listener_id, ECHO)
+            preface = encode_client_preface(self.listener.peer_endpoint.listener_id, ECHO)
             return await answer(await self.connection(preface, ssl=context)) == SERVER_PREFACE
         return False
 
@@ -357,7 +357,7 @@ async def test_a_removed_node_can_only_learn_that_it_is(world: World) -> None:
     """Its streams end, it begins no others, and it is not called."""
     node, removed = await world.node(1), await world.node(2)
     stream = await removed.stream_to(node)
-    node.network.trust.is_removed = {2}.__contains__
+    node.network.trust.is_node_removed = {2}.__contains__
     await node.reload()
     assert not await lives(stream)
     for caller, called in ((removed, node), (node, removed)):
@@ -388,7 +388,7 @@ async def test_a_known_node_is_reached_while_its_bind_is_not(world: World) -> No
     caller, called = await world.node(1), await world.node(2)
     await caller.call(called)
     await called.listener._client_listener.close(0)
-    caller.network._endpoints.forget(called.listener.address)
+    caller.network._peer_endpoint_cache.forget(called.listener.address)
     assert await caller.call(called) == "Node:1"
 
 
@@ -467,8 +467,8 @@ async def test_certificates_and_cas_change_without_a_restart(world: World) -> No
         step(world.root)
         for node in (one, two):
             await node.reload()
-            node.network._endpoints.cached.clear()
-            node.network._endpoints.last_known.clear()
+            node.network._peer_endpoint_cache.cached.clear()
+            node.network._peer_endpoint_cache.last_known_endpoints.clear()
             assert (await one.call(two), await two.call(one)) == ("Node:1", "Node:2")
             assert [await lives(each) for each in streams] == [True, True]
     assert await one.serves(old)
@@ -589,7 +589,7 @@ async def test_a_removed_node_gets_no_call_on_an_idle_connection(
     nodes = [await world.node(1), await world.node(2)]
     call = nodes[0].caller_of(nodes[1])
     await call(b"before")
-    nodes[informed].network.trust.is_removed = {2 - informed}.__contains__
+    nodes[informed].network.trust.is_node_removed = {2 - informed}.__contains__
     with pytest.raises(CallFailed, match="which was removed"):
         await call(b"after")
     assert nodes[1].requests == [b"before"]

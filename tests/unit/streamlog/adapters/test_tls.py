@@ -164,7 +164,7 @@ async def test_files_are_read_again_in_time_or_when_asked(
     """And a certificate in the last part of its life is warned of, once."""
     monkeypatch.setattr(tls, "RELOAD_INTERVAL_S", 3_600 if asked else 0.01)
     certificates, looked = NodeCertificates(replace(config, peer_tls="off")), asyncio.Event()
-    keeping = asyncio.ensure_future(certificates.keep_current(looked.set))
+    keeping = asyncio.ensure_future(certificates.reload_forever(looked.set))
     await looked.wait()
     assert not certificates.describe().renewal_due
     directory.renew(tmp_path, timedelta(minutes=10))

@@ -9,7 +9,7 @@ from streamlog.backup import frames
 from streamlog.model.command_failure import CommandFailed
 from streamlog.model.object_store import StoreFailed, StoreUnavailable
 from streamlog.tools.backup import following, partition_copy, repository, saving
-from streamlog.tools.backup.housekeeping import BackupCatalog, hold_backup, lock_location
+from streamlog.tools.backup.housekeeping import BackupCatalog, lock_location, protect_from_pruning
 from streamlog.tools.backup.progress import BackupProgress
 from streamlog.tools.backup.repository import BackupDamaged, manifest_name, object_name, parts_of
 from streamlog.tools.backup.retrying_store import RETRY_TIMEOUT_S, RetryingStore
@@ -181,7 +181,7 @@ def test_another_cluster_cannot_add_to_the_location(world):
 
 def test_pruning_leaves_exactly_what_the_kept_backups_and_other_people_need(world):
     async def interrupted_restore():
-        async with hold_backup(world.store, 2, "restore", until_success=True):
+        async with protect_from_pruning(world.store, 2, "restore", until_success=True):
             raise InterruptedError
 
     foreign, catalog = (

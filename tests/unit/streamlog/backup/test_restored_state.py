@@ -6,7 +6,7 @@ import json
 import pytest
 
 from streamlog.backup import sources
-from streamlog.backup.cuts import CutTaker
+from streamlog.backup.cuts import BackupCutTaker
 from streamlog.backup.v1.state_pb2 import State
 from streamlog.client import ClientError
 from streamlog.model.cluster_version import VERSION_WITH_RESTORE
@@ -94,14 +94,14 @@ def test_offsets_scheduled_messages_and_users_come_back_through_many_pages(
 
 
 def test_neither_a_queue_nor_a_group_is_saved_ahead_of_the_records(make_world, world, monkeypatch):
-    bounds, delays_s = CutTaker._fetch_bounds, [2]
+    bounds, delays_s = BackupCutTaker._fetch_bounds, [2]
 
     async def slowly(self, metadata, partitions, *, is_probe=False):
         found = await bounds(self, metadata, partitions, is_probe=is_probe)
         await asyncio.sleep(delays_s.pop() if delays_s and found and not is_probe else 0)
         return found
 
-    monkeypatch.setattr(CutTaker, "_fetch_bounds", slowly)
+    monkeypatch.setattr(BackupCutTaker, "_fetch_bounds", slowly)
     world.create()
     saving = world.loop.create_task(world.saver().save())
     world.wait(lambda: not delays_s)

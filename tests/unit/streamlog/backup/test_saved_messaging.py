@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from jepsen_like.sim.ports.scheduler import silence
-from streamlog.backup.cuts import CutTaker
+from streamlog.backup.cuts import BackupCutTaker
 from streamlog.backup.v1.backup_service_pb2 import RestoreStateRequest, RestoreStateResponse
 from streamlog.backup.v1.state_pb2 import State
 from streamlog.client import ClientError
@@ -258,7 +258,7 @@ def test_a_backup_has_a_commit_with_its_acknowledgement_or_neither(
 ):
     client.queue("r")
     client.do(commit, client, "r", acknowledged=[client.get()])
-    taken, between = [client.get()], CutTaker._pin_with_commits_paused
+    taken, between = [client.get()], BackupCutTaker._pin_with_commits_paused
     if moment == "undecided":
         held = hold_commits(monkeypatch)
         begin(client, 1, "r", acknowledged=taken)
@@ -269,7 +269,7 @@ def test_a_backup_has_a_commit_with_its_acknowledgement_or_neither(
             await commit(client, "r", acknowledged=[taken.pop()])
         return await between(*arguments)
 
-    monkeypatch.setattr(CutTaker, "_pin_with_commits_paused", after_a_commit)
+    monkeypatch.setattr(BackupCutTaker, "_pin_with_commits_paused", after_a_commit)
     world.save()
     (target := make_world(source=world)).restore()
     expected = ([b"b"], [b"r"]) if moment == "undecided" else ([], [b"r", b"r"])

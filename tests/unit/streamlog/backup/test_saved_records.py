@@ -216,7 +216,7 @@ def test_a_node_stores_only_intact_frames_and_only_in_a_topic_that_is_being_rest
         ).error.message
 
     world.configure(restore_in_progress="true")
-    gap, lying = frames.empty_draft(5), frames.empty_draft(5)
+    gap, lying = frames.empty_batch_draft(5), frames.empty_batch_draft(5)
     lying.record_count = 2
     assert "not being restored" in refusal("t", gap.frame(0, 1))
     assert "CRC32C" in refusal("c", gap.frame(0, 1).replace(b"\x31\x01", b"\x31\x02"))

@@ -6,7 +6,7 @@ from random import Random
 
 import pytest
 
-from streamlog.backup.cuts import CutTaker
+from streamlog.backup.cuts import BackupCutTaker
 from streamlog.client import ClientError
 from streamlog.transactions.markers import TransactionMarkers
 from streamlog.transactions.pause import PAUSE_S_MAX
@@ -60,14 +60,14 @@ def test_a_cut_waits_for_the_markers_of_a_decided_commit(world, monkeypatch):
 
 @pytest.mark.parametrize("delay_s", [2, 3 * PAUSE_S_MAX])
 def test_a_commit_during_a_cut_waits_for_it_or_makes_it_fail(world, monkeypatch, delay_s):
-    producer, bounds, delays_s = running(world), CutTaker._fetch_bounds, [delay_s]
+    producer, bounds, delays_s = running(world), BackupCutTaker._fetch_bounds, [delay_s]
 
     async def slowly(self, metadata, partitions, *, is_probe=False):
         if delays_s and not is_probe:  # The groups are pinned by now.
             await asyncio.sleep(delays_s.pop())
         return await bounds(self, metadata, partitions, is_probe=is_probe)
 
-    monkeypatch.setattr(CutTaker, "_fetch_bounds", slowly)
+    monkeypatch.setattr(BackupCutTaker, "_fetch_bounds", slowly)
     saving = world.loop.create_task(world.saver().save())
     world.wait(lambda: not delays_s)
     began_s = world.scheduler.now
@@ -78,14 +78,14 @@ def test_a_commit_during_a_cut_waits_for_it_or_makes_it_fail(world, monkeypatch,
 
 
 def test_the_first_transaction_of_a_partition_during_a_cut_is_not_torn(world, monkeypatch):
-    between, delays_s = CutTaker._pin_with_commits_paused, [5]
+    between, delays_s = BackupCutTaker._pin_with_commits_paused, [5]
 
     async def slowly(*arguments):
         bounds = await between(*arguments)
         await asyncio.sleep(delays_s.pop() if delays_s else 0)
         return bounds
 
-    monkeypatch.setattr(CutTaker, "_pin_with_commits_paused", slowly)
+    monkeypatch.setattr(BackupCutTaker, "_pin_with_commits_paused", slowly)
     saving = world.loop.create_task(world.saver().save())
     world.wait(lambda: not delays_s)
     assert running(world).commit() == 0

@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from streamlog.cli.records.consume import note_assignment, note_reset
-from streamlog.cli.records.positions import group_start_policy, parse_range
+from streamlog.cli.records.consume import note_assignment_change, note_deleted_records
+from streamlog.cli.records.positions import group_reset_policy, parse_position_range
 from streamlog.client import PositionReset, TopicPartition
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
@@ -16,7 +16,7 @@ PAIR, OTHER = TopicPartition("t", 0), TopicPartition("t", 1)
 
 def test_records_that_were_deleted_are_told(capsys: pytest.CaptureFixture[str]) -> None:
     """With the range."""
-    note_reset(PositionReset("t", 3, 10, 20, "below_start"))
+    note_deleted_records(PositionReset("t", 3, 10, 20, "below_start"))
     assert capsys.readouterr().err == (
         "note: t/3 now begins at offset 20; the records from offset 10 up to there were deleted"
         " before they could be read\n"
@@ -25,14 +25,14 @@ def test_records_that_were_deleted_are_told(capsys: pytest.CaptureFixture[str]) 
 
 def test_where_a_group_begins() -> None:
     """Places that make sense for partitions that have no position yet."""
-    assert group_start_policy(parse_range("--from", "start")) == "earliest"
-    assert group_start_policy(parse_range("--from", "end")) == "latest"
-    ago = group_start_policy(parse_range("--from", "@-1h"))
+    assert group_reset_policy(parse_position_range("--from", "start")) == "earliest"
+    assert group_reset_policy(parse_position_range("--from", "end")) == "latest"
+    ago = group_reset_policy(parse_position_range("--from", "@-1h"))
     assert isinstance(ago, timedelta)
     assert timedelta(hours=1) <= ago < timedelta(hours=2)
     for text in ("5", "-5", "start:end", "@2999-01-01", "@-2h:@-1h"):
         with pytest.raises(CommandFailed) as caught:
-            group_start_policy(parse_range("--from", text))
+            group_reset_policy(parse_position_range("--from", text))
         assert caught.value.exit_code == EXIT_USAGE
 
 
@@ -41,9 +41,9 @@ def test_only_a_terminal_is_told_of_partitions(
 ) -> None:
     """Scripts read errors there."""
     told: Any = sys.stderr
-    note_assignment("reads", [PAIR])
+    note_assignment_change("reads", [PAIR])
     assert capsys.readouterr().err == ""
     monkeypatch.setattr(told, "isatty", lambda: True)
-    note_assignment("reads", [OTHER, PAIR])
-    note_assignment("reads", [])
+    note_assignment_change("reads", [OTHER, PAIR])
+    note_assignment_change("reads", [])
     assert capsys.readouterr().err == "note: this member reads t:0,1\n"

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from streamlog.cli.records import printer
-from streamlog.cli.records.positions import parse_range
+from streamlog.cli.records.positions import parse_position_range
 from streamlog.model import command_failure as failure
 from streamlog.tools.record_formats import parser
 from tests.support.loaded_input import load
@@ -56,7 +56,7 @@ def test_fields() -> None:
 )
 def test_places(place: str) -> None:
     """Each that is shown can be given."""
-    parse_range("--from", place)
+    parse_position_range("--from", place)
 
 
 def test_a_record() -> None:

@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from streamlog.cli.records.positions import parse_place, parse_range, parse_time
+from streamlog.cli.records.positions import parse_position_option, parse_position_range, parse_time
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.position_specs import PositionRange, PositionSpec
 
@@ -95,7 +95,7 @@ JANUARY_MS = int(datetime(2026, 1, 31, tzinfo=UTC).timestamp() * 1_000)
 )
 def test_every_form_of_a_range(text: str, expected: PositionRange) -> None:
     """A place, or two with a colon between; a time keeps its own colons."""
-    assert parse_range("--from", text, NOW_MS) == expected
+    assert parse_position_range("--from", text, NOW_MS) == expected
 
 
 @pytest.mark.parametrize(
@@ -126,7 +126,7 @@ def test_every_form_of_a_range(text: str, expected: PositionRange) -> None:
 def test_what_is_refused(text: str, words: str) -> None:
     """With the text, and what is allowed."""
     with pytest.raises(CommandFailed) as caught:
-        parse_range("--from", text, NOW_MS)
+        parse_position_range("--from", text, NOW_MS)
     assert caught.value.exit_code == EXIT_USAGE
     assert words in caught.value.message
     assert caught.value.message.startswith("--from ")
@@ -139,8 +139,8 @@ def test_times_without_a_zone_are_local(
     monkeypatch.setenv("TZ", "Europe/Paris")
     time.tzset()
     try:
-        parse_place("--from", "2026-06-30T12:00")
-        parse_place("--from", "2026-06-30T12:00Z")
+        parse_position_option("--from", "2026-06-30T12:00")
+        parse_position_option("--from", "2026-06-30T12:00Z")
     finally:
         monkeypatch.undo()
         time.tzset()
@@ -158,9 +158,11 @@ def test_times_without_a_zone_are_local(
 
 def test_one_place() -> None:
     """Of a command that takes no range."""
-    assert parse_place("--before", "17") == PositionSpec("offset", 17)
-    assert parse_place("--before", "@-1h", NOW_MS) == PositionSpec("time", NOW_MS - HOUR_MS)
-    assert parse_place("--to", "-3") == PositionSpec("last", 3)
+    assert parse_position_option("--before", "17") == PositionSpec("offset", 17)
+    assert parse_position_option("--before", "@-1h", NOW_MS) == PositionSpec(
+        "time", NOW_MS - HOUR_MS
+    )
+    assert parse_position_option("--to", "-3") == PositionSpec("last", 3)
     for text in ("start:end", "x"):
         with pytest.raises(CommandFailed, match=f"--before '{text}' is none of"):
-            parse_place("--before", text)
+            parse_position_option("--before", text)

@@ -79,7 +79,7 @@ def test_changes() -> None:
 def test_names_that_are_refused(name: str) -> None:
     """With the rule."""
     with pytest.raises(CommandFailed, match="1 to 64 characters"):
-        profiles.check_name(name)
+        profiles.check_profile_name(name)
 
 
 @pytest.mark.parametrize(

@@ -10,9 +10,9 @@ from hypothesis import strategies as st
 
 from streamlog.cli.records.printer import (
     TEMPLATE_FIELDS,
-    json_printer,
-    raw_printer,
-    template_printer,
+    format_raw_value,
+    format_record_as_json,
+    make_template_printer,
 )
 from streamlog.client import ConsumerRecord
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
@@ -28,7 +28,7 @@ from streamlog.tools.record_formats.parser import (
     with_defaults,
     with_null_marker,
 )
-from streamlog.tools.record_formats.record_fields import RecordFields
+from streamlog.tools.record_formats.record_fields import KeyAndTimestampFields
 
 RECORD = ConsumerRecord(
     "orders",
@@ -45,7 +45,7 @@ NULLS = ConsumerRecord("t", 0, 0, 0, None, None, ())
 def parser_of(form: str) -> Parser:
     """Of a template, or of records in JSON."""
     if form == "json":
-        return JsonInput(RecordFields(), print, are_records=True).parse
+        return JsonInput(KeyAndTimestampFields(), print, are_records=True).parse
     return template_parser(form)
 
 
@@ -78,27 +78,27 @@ def parser_of(form: str) -> Parser:
 )
 def test_fields(template: str, expected: bytes) -> None:
     """Every letter, with every form that it has."""
-    assert template_printer(template)(RECORD) == expected
+    assert make_template_printer(template)(RECORD) == expected
 
 
 def test_every_letter_that_is_told_is_known() -> None:
     """And each can be printed for a record that has nothing."""
     for letter in TEMPLATE_FIELDS:
-        template_printer(f"%{letter}")(NULLS)
-    line = template_printer("%k|%v|%K|%V|%h|%k{json}|%v{hex}")(NULLS)
+        make_template_printer(f"%{letter}")(NULLS)
+    line = make_template_printer("%k|%v|%K|%V|%h|%k{json}|%v{hex}")(NULLS)
     assert line == b"||-1|-1||null|"
 
 
 def test_records_are_numbered() -> None:
     """From one."""
-    printer = template_printer("%i ")
+    printer = make_template_printer("%i ")
     assert printer(RECORD) + printer(RECORD) == b"1 2 "
 
 
 def test_a_time_that_no_calendar_has() -> None:
     """Is printed as its number, and does not end the command."""
     odd = RECORD._replace(timestamp_ms=2**62)
-    assert template_printer("%T{iso}")(odd) == str(2**62).encode()
+    assert make_template_printer("%T{iso}")(odd) == str(2**62).encode()
 
 
 @pytest.mark.parametrize(
@@ -120,14 +120,14 @@ def test_a_time_that_no_calendar_has() -> None:
 def test_templates_that_are_refused(template: str, words: str) -> None:
     """A usage error that lists what there is."""
     with pytest.raises(CommandFailed) as caught:
-        template_printer(template)
+        make_template_printer(template)
     assert caught.value.exit_code == EXIT_USAGE
     assert words in caught.value.message
 
 
 def test_json_says_what_is_base64() -> None:
     """Text is text, null is null, and bytes that are not UTF-8 have a field that says so."""
-    line = json_printer(RECORD)
+    line = format_record_as_json(RECORD)
     assert line.endswith(b"}\n")
     assert line.count(b"\n") == 1
     assert json.loads(line) == {
@@ -144,9 +144,9 @@ def test_json_says_what_is_base64() -> None:
             {"name": "a", "value": "\x02"},
         ],
     }
-    assert json.loads(json_printer(NULLS))["value"] is None
-    assert raw_printer(RECORD) == "wört".encode()
-    assert raw_printer(NULLS) == b""
+    assert json.loads(format_record_as_json(NULLS))["value"] is None
+    assert format_raw_value(RECORD) == "wört".encode()
+    assert format_raw_value(NULLS) == b""
 
 
 octets = st.none() | st.binary(max_size=20)
@@ -166,7 +166,7 @@ def test_json_goes_there_and_back(
 ) -> None:
     """`consume -o json | produce -f json` copies a topic."""
     record = ConsumerRecord("t", 1, 2, timestamp_ms, key, value, tuple(headers))
-    line = json_printer(record).removesuffix(b"\n")
+    line = format_record_as_json(record).removesuffix(b"\n")
     assert parser_of("json")(line) == ParsedRecord(key, value, headers or None, None, timestamp_ms)
 
 
@@ -174,7 +174,7 @@ def test_json_goes_there_and_back(
 def test_hex_goes_there_and_back(key: bytes, value: bytes) -> None:
     """One template prints and reads whatever bytes."""
     template = r"%k{hex}\t%T\t%v{base64}\n"
-    line = template_printer(template)(ConsumerRecord("t", 1, 2, 7, key, value, ()))
+    line = make_template_printer(template)(ConsumerRecord("t", 1, 2, 7, key, value, ()))
     parsed = template_parser(template)(line.removesuffix(b"\n"))
     assert parsed == ParsedRecord(key, value, None, None, 7)
 

@@ -86,5 +86,5 @@ async def test_nobody_reads_it(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_nothing_is_printed_unless_it_was_asked_for(capsys: pytest.CaptureFixture[str]) -> None:
     report = ProduceReport("t", OutputFormat.TABLE, each=False)
     report.finish(0, 1)
-    assert not report.wants_deliveries
+    assert not report.needs_record_results
     assert capsys.readouterr().out == ""

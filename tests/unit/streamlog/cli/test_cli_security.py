@@ -20,7 +20,7 @@ from streamlog.model.access.client_options import SECURITY_OPTION_HELP
 from streamlog.model.command_failure import CommandFailed
 from streamlog.model.settings.node import NODE_SETTINGS
 from streamlog.node.process.resolved_settings import unknown_variable_notes
-from streamlog.node.process.setting_names import setting_variable
+from streamlog.node.process.setting_names import setting_environment_variable
 
 LOGIN = {"user": "admin", "password_file": "p"}
 
@@ -76,9 +76,11 @@ def test_a_mistake_in_a_profile_is_named(tmp_path: Path, line: str, words: str) 
 
 def test_a_node_takes_no_variable_of_clients_for_a_setting() -> None:
     assert SECURITY_OPTION_HELP.keys() == {*NON_SECRET_SETTINGS}
-    variables = {setting_variable(key): "x" for key in (*NON_SECRET_SETTINGS, "node_certs_dir")}
+    variables = {
+        setting_environment_variable(key): "x" for key in (*NON_SECRET_SETTINGS, "node_certs_dir")
+    }
     assert unknown_variable_notes(variables) == []
-    assert variables.keys().isdisjoint(map(setting_variable, NODE_SETTINGS))
+    assert variables.keys().isdisjoint(map(setting_environment_variable, NODE_SETTINGS))
 
 
 @pytest.mark.parametrize("reason", ["AUTHENTICATION_FAILED", "AUTHENTICATION_REQUIRED"])

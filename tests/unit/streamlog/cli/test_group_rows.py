@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 
 from streamlog.cli.groups.offsets_file import parse_offsets
-from streamlog.cli.groups.rows import group_as_csv, group_as_text, group_row, lag_line
-from streamlog.cli.groups.screens import GroupScreen, make_list_renderer
-from streamlog.cli.output import OutputFormat, json_line, partitions_text
+from streamlog.cli.groups.rows import format_total_lag, group_as_csv, group_as_json, group_as_text
+from streamlog.cli.groups.screens import GroupWatchRenderer, make_list_renderer
+from streamlog.cli.output import OutputFormat, format_partition_list, json_line
 from streamlog.cli.watching import watch
 from streamlog.client import (
     ClientError,
@@ -75,17 +75,17 @@ def test_a_group_of_nobody() -> None:
         " 2026-01-31T00:00:00Z\n"
         "lag: it has read nothing"
     )
-    assert lag_line(described(partition("t", 0, end=None))) == "lag: not known"
-    assert lag_line(described(partition("t", 0, lag=(0, 0.0)))) == "lag: none"
+    assert format_total_lag(described(partition("t", 0, end=None))) == "lag: not known"
+    assert format_total_lag(described(partition("t", 0, lag=(0, 0.0)))) == "lag: none"
     beyond = described(partition("t", 0, offset=500, end=10, lag=(0, 0.0)))
-    assert lag_line(beyond) == "lag: none, 1 committed offset beyond the end of the log"
+    assert format_total_lag(beyond) == "lag: none, 1 committed offset beyond the end of the log"
     assert "! beyond_end: t/0 is read from 500 on, and its log ends at 10;" in group_as_text(beyond)
 
 
 def test_what_is_written_is_what_reset_reads() -> None:
     """JSON and CSV of a description name the same positions; unknown ones are left out."""
     wanted = {("orders", 0): 5, ("orders", 1): 10}
-    assert parse_offsets(json_line(group_row(full())), "f") == wanted
+    assert parse_offsets(json_line(group_as_json(full())), "f") == wanted
     assert parse_offsets(group_as_csv(full()), "f") == wanted
     rows = list(csv.DictReader(io.StringIO(group_as_csv(full()))))
     assert rows[0] == {
@@ -98,7 +98,7 @@ def test_what_is_written_is_what_reset_reads() -> None:
         "lag_seconds": "12.34",
         "member": "m1",
     }
-    told = json.loads(json_line(group_row(full())))
+    told = json.loads(json_line(group_as_json(full())))
     assert told["lag_records"] == 4
     assert told["members"][0]["assigned"] == ["orders/0", "orders/1"]
     assert told["findings"][0]["kind"] == "no_progress"
@@ -106,15 +106,15 @@ def test_what_is_written_is_what_reset_reads() -> None:
 
 def test_small_cells() -> None:
     """Many partitions are cut."""
-    assert partitions_text([]) is None
+    assert format_partition_list([]) is None
     many = [TopicPartition("a", n) for n in range(10)] + [TopicPartition("b", 1)]
-    assert partitions_text(many) == "a:0,1,2,3,4,5,6,7+2 b:1"
+    assert format_partition_list(many) == "a:0,1,2,3,4,5,6,7+2 b:1"
 
 
 def test_a_picture_shows_the_worst_first_and_fits() -> None:
     """On a small terminal the partitions with most lag are there, with the change since the last
     look."""
-    screen = GroupScreen(OutputFormat.TABLE)
+    screen = GroupWatchRenderer(OutputFormat.TABLE)
     before = described(*(partition("t", n, lag=(n * 10, 1.0)) for n in range(100)))
     after = described(*(partition("t", n, lag=(n * 10 + 20, 1.0)) for n in range(100)))
     first = screen.draw(before, AT_S, 20).splitlines()
@@ -131,13 +131,13 @@ def test_a_picture_shows_the_worst_first_and_fits() -> None:
 
 def test_lines_for_logs_and_programs() -> None:
     """Each with its time, only partitions that lag; JSON: one object a look."""
-    screen = GroupScreen(OutputFormat.TABLE)
+    screen = GroupWatchRenderer(OutputFormat.TABLE)
     assert screen.draw(full(), AT_S, None).splitlines() == [
         "2026-01-31T00:00:00Z billing stable members=1 lag=4 lag_time=12.3s change=- findings=1",
         "2026-01-31T00:00:00Z billing orders/0 lag=4 lag_time=12.3s member=m1",
     ]
     assert "change=0/s" in screen.draw(full(), AT_S + 1, None).splitlines()[0]
-    line = GroupScreen(OutputFormat.JSON).draw(full(), AT_S, None)
+    line = GroupWatchRenderer(OutputFormat.JSON).draw(full(), AT_S, None)
     assert "\n" not in line
     assert json.loads(line)["lag_records"] == 4
     rows: list[dict[str, Any]] = [{"group": "g", "phase": "empty", "lag": None}]
@@ -164,7 +164,7 @@ async def test_who_watches_sees_it_come_back(capsys: pytest.CaptureFixture[str])
             raise answer
         return answer
 
-    screen = GroupScreen(OutputFormat.TABLE)
+    screen = GroupWatchRenderer(OutputFormat.TABLE)
     await watch(look, screen.draw, 0.001, OutputFormat.TABLE, number=2, in_place=False)
     told = capsys.readouterr()
     assert told.out.count("billing stable") == 2
@@ -179,7 +179,7 @@ async def test_in_place(capsys: pytest.CaptureFixture[str]) -> None:
     async def look() -> GroupDescription:
         return described(partition("[red]t", 0, lag=(3, 1.0)))
 
-    screen = GroupScreen(OutputFormat.TABLE)
+    screen = GroupWatchRenderer(OutputFormat.TABLE)
     await watch(look, screen.draw, 0.001, OutputFormat.TABLE, number=1, in_place=True)
     out = capsys.readouterr().out
     assert "[red]t" in out

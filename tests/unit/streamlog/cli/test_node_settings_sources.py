@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from streamlog.cli.node.settings import setting_parameters, settings_from_options
+from streamlog.cli.node.settings import settings_from_options, typer_parameters_for_settings
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.settings.node import NODE_SETTINGS, NodeConfig
 from streamlog.model.settings.setting import field_name_of
@@ -22,7 +22,7 @@ from streamlog.node.process.resolved_settings import (
     resolve_settings,
     unknown_variable_notes,
 )
-from streamlog.node.process.setting_names import setting_flag, setting_variable
+from streamlog.node.process.setting_names import setting_environment_variable, setting_flag
 from tests.support.processes.forked_commands import run_forked
 
 
@@ -35,15 +35,15 @@ def run(
 
 def test_every_setting_is_an_option_with_a_variable() -> None:
     """The list of settings and the command line name the same things."""
-    offered = {option.name for option in setting_parameters()}
+    offered = {option.name for option in typer_parameters_for_settings()}
     assert offered == {field_name_of(key) for key in NODE_SETTINGS}
     assert setting_flag("election.timeout.ms") == "--election-timeout-ms"
-    assert setting_variable("election.timeout.ms") == "STREAMLOG_ELECTION_TIMEOUT_MS"
+    assert setting_environment_variable("election.timeout.ms") == "STREAMLOG_ELECTION_TIMEOUT_MS"
 
 
 def test_the_address_of_a_cluster_is_no_setting_of_a_node() -> None:
     """What clients read from the environment does not change or stop a node in the same shell."""
-    variables = {setting_variable(key) for key in NODE_SETTINGS}
+    variables = {setting_environment_variable(key) for key in NODE_SETTINGS}
     assert "STREAMLOG_BOOTSTRAP" not in variables
     assert len(variables) == len(NODE_SETTINGS)
 
@@ -130,7 +130,7 @@ def test_each_value_has_its_origin(tmp_path: Path) -> None:
         "flag --journal-files",
         "default",
     ]
-    changed = [key for key, each in resolved.settings.items() if each.is_changed]
+    changed = [key for key, each in resolved.settings.items() if each.differs_from_default]
     assert changed == ["bind", "journal.files", "snapshot.records", "open.files"]
 
 
@@ -143,7 +143,7 @@ def test_settings_can_be_read_again(tmp_path: Path) -> None:
     path.write_text("journal.files = 10\n")
     assert resolve_settings({}, empty, path).config.journal_files == 10
     path.write_text("journal.files = 8\n")
-    assert not resolve_settings({}, empty, path).settings["journal.files"].is_changed
+    assert not resolve_settings({}, empty, path).settings["journal.files"].differs_from_default
 
 
 def test_units_are_taken_from_every_place(tmp_path: Path) -> None:

@@ -8,9 +8,14 @@ from typing import Any, cast
 
 import pytest
 
-from streamlog.cli.groups.reset import parse_shift, refuse_out_of_range, shifted_offsets
-from streamlog.cli.places import PartitionKey, fetch_log_bounds, parse_topics, resolve_offsets
-from streamlog.cli.records.positions import parse_place
+from streamlog.cli.groups.reset import check_offsets_in_range, parse_shift, shifted_offsets
+from streamlog.cli.places import (
+    PartitionKey,
+    fetch_log_bounds,
+    parse_topic_selections,
+    resolve_position_to_offsets,
+)
+from streamlog.cli.records.positions import parse_position_option
 from streamlog.cli.target import TargetCluster
 from streamlog.client import Admin, OffsetAtTime, TopicPartition
 from streamlog.client.operate.places import plan_offset_reset
@@ -42,7 +47,7 @@ NOW_MS = 1_800_000_000_000
 )
 def test_places(text: str, place: PositionSpec) -> None:
     """Every form of --to."""
-    assert parse_place("--to", text, NOW_MS) == place
+    assert parse_position_option("--to", text, NOW_MS) == place
 
 
 @pytest.mark.parametrize(
@@ -69,7 +74,7 @@ def test_places(text: str, place: PositionSpec) -> None:
 def test_no_places(text: str) -> None:
     """What is none is a wrong command line."""
     with pytest.raises(CommandFailed, match="--to") as caught:
-        parse_place("--to", text, NOW_MS)
+        parse_position_option("--to", text, NOW_MS)
     assert caught.value.exit_code == EXIT_USAGE
 
 
@@ -83,17 +88,17 @@ def test_shifts() -> None:
 
 def test_choices_of_topics() -> None:
     """All partitions, some, a range; in order and each once."""
-    assert parse_topics(["a", "b:3,0,3", "c:2-4,7"]) == [
+    assert parse_topic_selections(["a", "b:3,0,3", "c:2-4,7"]) == [
         PartitionSelection("a", None),
         PartitionSelection("b", (0, 3)),
         PartitionSelection("c", (2, 3, 4, 7)),
     ]
     for bad in ("", ":1", "a:", "a:x", "a:1,", "a:-1", "a:3-1", "a:1-9999999999", "a:0-9999999"):
         with pytest.raises(CommandFailed) as caught:
-            parse_topics([bad])
+            parse_topic_selections([bad])
         assert caught.value.exit_code == EXIT_USAGE
     with pytest.raises(CommandFailed, match="a is given twice"):
-        parse_topics(["a:1", "a:2"])
+        parse_topic_selections(["a:1", "a:2"])
 
 
 class Offsets:
@@ -134,17 +139,19 @@ def test_the_place_is_looked_up_in_each_log() -> None:
     async def main() -> None:
         assert await fetch_log_bounds(ADMIN, list(LOGS)) == LOGS
         starts = {pair: start for pair, (start, _) in LOGS.items()}
-        assert await resolve_offsets(ADMIN, TARGET, PositionSpec("start"), LOGS) == starts
+        assert (
+            await resolve_position_to_offsets(ADMIN, TARGET, PositionSpec("start"), LOGS) == starts
+        )
         ends = {pair: end for pair, (_, end) in LOGS.items()}
-        assert await resolve_offsets(ADMIN, TARGET, PositionSpec("end"), LOGS) == ends
-        same = await resolve_offsets(ADMIN, TARGET, PositionSpec("offset", 57), LOGS)
+        assert await resolve_position_to_offsets(ADMIN, TARGET, PositionSpec("end"), LOGS) == ends
+        same = await resolve_position_to_offsets(ADMIN, TARGET, PositionSpec("offset", 57), LOGS)
         assert same == dict.fromkeys(LOGS, 57)
-        by_time = await resolve_offsets(ADMIN, TARGET, PositionSpec("time", 57), LOGS)
+        by_time = await resolve_position_to_offsets(ADMIN, TARGET, PositionSpec("time", 57), LOGS)
         assert by_time == {("a", 0): 57, ("a", 1): 0, ("b", 0): 57}
-        pairs = await selected_partitions(ADMIN, parse_topics(["b", "a:1"]))
+        pairs = await selected_partitions(ADMIN, parse_topic_selections(["b", "a:1"]))
         assert pairs == [("b", 0), ("a", 1)]
         with pytest.raises(CommandFailed, match="a has partitions 0 to 1, not 7"):
-            await selected_partitions(ADMIN, parse_topics(["a:1,7"]))
+            await selected_partitions(ADMIN, parse_topic_selections(["a:1,7"]))
 
     asyncio.run(main())
 
@@ -165,13 +172,13 @@ def test_a_plan_tells_what_changes() -> None:
 def test_an_offset_that_a_log_does_not_have_is_refused() -> None:
     """By name and range, for the first few; exit code as for other failures."""
     with pytest.raises(CommandFailed) as caught:
-        refuse_out_of_range({("a", 0): 9, ("a", 1): 1, ("b", 0): 55}, LOGS)
+        check_offsets_in_range({("a", 0): 9, ("a", 1): 1, ("b", 0): 55}, LOGS)
     assert caught.value.exit_code == 1
     assert "9 of a/0 (it has 10 to 100), 1 of a/1 (it has 0 to 0)" in caught.value.message
     many = {("t", number): (0, 0) for number in range(8)}
     with pytest.raises(CommandFailed, match="and 3 more"):
-        refuse_out_of_range(dict.fromkeys(many, 5), many)
-    refuse_out_of_range(dict.fromkeys(many, 0), many)
+        check_offsets_in_range(dict.fromkeys(many, 5), many)
+    check_offsets_in_range(dict.fromkeys(many, 0), many)
 
 
 @pytest.mark.parametrize(

@@ -12,7 +12,7 @@ from streamlog.model.command_failure import CommandFailed
 from streamlog.model.messaging.arguments import QueueOptions, queue_options
 from streamlog.model.messaging.conditions import SQL_FILTER
 from streamlog.tools.servicebus.config import parse_config
-from streamlog.tools.servicebus.document import read_document
+from streamlog.tools.servicebus.document import parse_lenient_json
 from tests.support.cluster_versions import release_with
 from tests.support.doctor_commands import proves
 from tests.support.simulated.messaging_operator import operated
@@ -190,9 +190,9 @@ def test_a_file_is_read_as_dotnet_reads_it():
         sql, lockduration="00:01:30", RequiresSession="True", DefaultMessageTimeToLive=never
     )
     text = "// Orders\r\n" + json.dumps(loose)[:-1] + ", /* the end */ }"
-    config = parse_config(read_document(text.encode("utf-16")))
+    config = parse_config(parse_lenient_json(text.encode("utf-16")))
     assert config == parse_config(document(sql, LockDuration="PT1M30S", RequiresSession=True))
     assert config.queues["q"]["x-lock-duration"] == 90_000
     assert config.queues[RED]["x-message-ttl"] == 86_400_000
     with pytest.raises(UnusableFile, match="'queues' twice"):
-        read_document(b'{"Queues": [], "queues": []}')
+        parse_lenient_json(b'{"Queues": [], "queues": []}')

@@ -10,7 +10,7 @@ import pytest
 
 from streamlog.cli.main import main
 from streamlog.client import Admin, ClientError
-from streamlog.node.process.logs import EventFormatter
+from streamlog.node.process.logs import LogEventFormatter
 from streamlog.tools import debug_bundle
 
 URL = "https://me:hunter2@127.0.0.1/x"
@@ -54,7 +54,7 @@ def test_the_log_has_no_password_in_values_keys_or_tracebacks(text, as_json):
     failure = ValueError(text)
     fields = {"msg": "failed", "levelname": "ERROR", "reason": text, "labels": {text: 1}}
     record = logging.makeLogRecord({**fields, "exc_info": (ValueError, failure, None)})
-    assert "hunter2" not in EventFormatter(1, as_json=as_json).format(record)
+    assert "hunter2" not in LogEventFormatter(1, as_json=as_json).format(record)
 
 
 def test_the_debug_bundle_has_no_password():

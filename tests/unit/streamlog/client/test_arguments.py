@@ -9,8 +9,8 @@ from streamlog.client import Producer
 from streamlog.client.arguments import (
     check_range,
     checked_time_ms,
+    checked_topic_partition,
     topic_name,
-    topic_partition,
     topic_partitions,
 )
 from streamlog.client.records import TopicPartition
@@ -23,9 +23,13 @@ from tests.support.fakes.fake_nodes import TOPIC, FakeCluster
         (lambda: topic_name(None), TypeError, "topic is None, of type NoneType; give a str"),
         (lambda: topic_name(b"orders"), TypeError, "did you mean 'orders'?"),
         (lambda: topic_name(""), ValueError, "topic is empty"),
-        (lambda: topic_partition("orders"), TypeError, "give a pair (topic, number)"),
-        (lambda: topic_partition(("orders", "0")), TypeError, "partition is '0', of type str"),
-        (lambda: topic_partition(("orders", -1)), ValueError, "partition is -1"),
+        (lambda: checked_topic_partition("orders"), TypeError, "give a pair (topic, number)"),
+        (
+            lambda: checked_topic_partition(("orders", "0")),
+            TypeError,
+            "partition is '0', of type str",
+        ),
+        (lambda: checked_topic_partition(("orders", -1)), ValueError, "partition is -1"),
         (lambda: topic_partitions("orders"), TypeError, "give pairs"),
         (lambda: topic_partitions([{"orders": 0}]), TypeError, "give a pair"),
         (

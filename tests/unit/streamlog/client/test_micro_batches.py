@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from streamlog.client import Split
-from streamlog.client.micro_batches import describe_data_loss, next_position, splits_between
+from streamlog.client.micro_batches import describe_data_loss, plan_next_micro_batch, splits_between
 
 
 def split(start, end, partition=0, topic_id=1, cluster_id="c"):
@@ -20,7 +20,7 @@ def offsets(splits):
 def test_each_offset_is_in_one_micro_batch_and_each_is_as_full_as_allowed(sizes, limit):
     logs = [split(7, 7 + size, partition) for partition, size in enumerate(sizes)]
     position, read = [], []
-    while (following := next_position(position, logs, limit)) != position:
+    while (following := plan_next_micro_batch(position, logs, limit)) != position:
         batch = offsets(splits_between(position, following))
         assert len(batch) == min(limit, sum(sizes) - len(read))
         position, read = following, read + batch
@@ -29,7 +29,7 @@ def test_each_offset_is_in_one_micro_batch_and_each_is_as_full_as_allowed(sizes,
 
 def test_a_busy_partition_does_not_starve_others():
     logs = [split(0, 10**9), split(0, 50, 1), split(0, 2, 2)]
-    assert [each.end for each in next_position([], logs, 22)] == [10, 10, 2]
+    assert [each.end for each in plan_next_micro_batch([], logs, 22)] == [10, 10, 2]
 
 
 @pytest.mark.parametrize(

@@ -104,7 +104,7 @@ def test_a_second_process_of_an_identity_is_refused(
     answers: list[DescribeNodeAnswer], refused: bool
 ) -> None:
     """Others hear it, or it answers itself."""
-    told = rules.duplicate_identity_refusal(directory(1), 5, answers)
+    told = rules.duplicate_identity_error(directory(1), 5, answers)
     assert (told is not None) == refused
     if told is not None:
         assert told.reason is Reason.IDENTITY_IN_USE
@@ -113,10 +113,10 @@ def test_a_second_process_of_an_identity_is_refused(
 
 def test_answers_of_another_cluster_mean_another_node() -> None:
     """Unless one of the two is blank."""
-    assert rules.is_about_this_node(directory(1), answer_of(2, OURS))
-    assert rules.is_about_this_node(directory(1), answer_of(2))
-    assert rules.is_about_this_node(directory(1, 0), answer_of(2, OURS))
-    assert not rules.is_about_this_node(directory(1), answer_of(2, THEIRS))
+    assert rules.may_describe_this_node(directory(1), answer_of(2, OURS))
+    assert rules.may_describe_this_node(directory(1), answer_of(2))
+    assert rules.may_describe_this_node(directory(1, 0), answer_of(2, OURS))
+    assert not rules.may_describe_this_node(directory(1), answer_of(2, THEIRS))
 
 
 @pytest.mark.parametrize(
@@ -135,7 +135,7 @@ def test_a_new_cluster_keeps_no_member_from_starting(
 ) -> None:
     """An initial member lost its disk, and is a cluster of its own: it is one of the three that are
     remembered, though it may be all that is listed."""
-    rules.check_listed_controllers(
+    rules.check_controllers_in_own_cluster(
         config_of(node_id, listed),
         OURS,
         [NodeId(n) for n in remembered],
@@ -159,7 +159,7 @@ def test_the_wrong_cluster_is_refused(
 ) -> None:
     """More of those listed are of another cluster than a minority of the remembered ones could."""
     error = refusal(
-        rules.check_listed_controllers,
+        rules.check_controllers_in_own_cluster,
         config_of(node_id, listed),
         OURS,
         [NodeId(n) for n in remembered],
@@ -201,9 +201,11 @@ def test_controllers_answer_with_one_cluster_or_are_refused() -> None:
 def test_an_initial_member_is_known_by_its_directory() -> None:
     """Another disk under its id is refused; who is no initial member registers."""
     record = record_of(0xA, 1, 2)
-    assert rules.own_initial_voter(record, directory(2, 0)) == record.membership.voters[1]
-    assert rules.own_initial_voter(record, directory(3, 0)) is None
-    error = refusal(rules.own_initial_voter, record, Directory(NodeId(2), DirectoryId(9), 0))
+    assert rules.find_own_bootstrap_replica(record, directory(2, 0)) == record.membership.voters[1]
+    assert rules.find_own_bootstrap_replica(record, directory(3, 0)) is None
+    error = refusal(
+        rules.find_own_bootstrap_replica, record, Directory(NodeId(2), DirectoryId(9), 0)
+    )
     assert error.reason is Reason.NODE_ID_TAKEN
 
 
@@ -219,7 +221,7 @@ def test_the_first_of_the_controllers_bootstraps_when_all_are_blank_and_agree() 
     assert not rules.may_bootstrap(first, others[:1])
     disagreeing = replace(others[1], controllers="3@n3:1")
     assert not rules.may_bootstrap(first, [others[0], disagreeing])
-    assert rules.with_other_controller_list(first, [others[0], disagreeing]) == [disagreeing]
+    assert rules.answers_with_other_controllers(first, [others[0], disagreeing]) == [disagreeing]
     assert rules.new_bootstrap_record(0xA, first, directory(1, 0), others) == replace(
         record_of(0xA, 1, 2, 3), cluster_version=NEWEST_VERSION
     )
@@ -245,9 +247,9 @@ def test_a_node_registers_in_its_own_cluster_only() -> None:
 def test_a_later_start_of_a_directory_ends_the_earlier_one() -> None:
     """While nothing or this start is registered it goes on."""
     node = Node(NodeId(1), "elsewhere:1", "", DirectoryId(101), 6, 0, ReplicaId(1), True)
-    assert rules.superseded_start_refusal(directory(1), 5, None) is None
-    assert rules.superseded_start_refusal(directory(1), 6, node) is None
-    error = rules.superseded_start_refusal(directory(1), 5, node)
+    assert rules.superseded_process_error(directory(1), 5, None) is None
+    assert rules.superseded_process_error(directory(1), 6, node) is None
+    error = rules.superseded_process_error(directory(1), 5, node)
     assert error is not None
     assert error.reason is Reason.IDENTITY_IN_USE
 
@@ -281,7 +283,7 @@ def test_what_others_answer_ends_a_member(
 )
 def test_a_claim_of_another_cluster_names_both_sides(cluster_id: int, reason: Reason) -> None:
     """Whether the directory is blank, or belongs to a cluster of its own."""
-    error = rules.claim_refusal(MembershipClaim(NodeId(2), 0xBAD), NodeId(1), cluster_id)
+    error = rules.membership_claim_error(MembershipClaim(NodeId(2), 0xBAD), NodeId(1), cluster_id)
     assert error.reason is reason
     assert f"node 1 is a member of cluster {0xBAD:032x}, according to node 2" in error.message
     assert ("is blank" in error.message) == (cluster_id == 0)

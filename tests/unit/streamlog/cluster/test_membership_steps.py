@@ -23,8 +23,8 @@ from streamlog.cluster.membership_steps import (
     LAG_ROUNDS_MAX,
     ChangeMembers,
     HandOverLeadership,
+    MembershipChangeDone,
     MembershipStep,
-    MembersReached,
     RecentLogEnds,
     WaitForReplicas,
     next_membership_step,
@@ -47,7 +47,7 @@ JOINT = Membership(replicas(1, 2, 4), replicas(1, 2, 3), version=1)
 @pytest.mark.parametrize(
     ("present", "target", "ready", "step"),
     [
-        (members(1, 2, 3), members(1, 2, 3), (), MembersReached()),
+        (members(1, 2, 3), members(1, 2, 3), (), MembershipChangeDone()),
         (JOINT, members(1, 2, 4), (2, 4), WaitForReplicas()),
         # Newcomers come in as learners; learners that were wanted earlier go.
         (OLD, members(1, 2, 4), (2, 3), ChangeMembers(members(1, 2, 3, learners=(4,)))),

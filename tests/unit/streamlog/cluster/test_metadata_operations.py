@@ -10,7 +10,7 @@ from replication.types import DirectoryId, Membership, NodeId, Position, Replica
 from streamlog.cluster.metadata import codec
 from streamlog.cluster.metadata.machine import MetadataMachine
 from streamlog.cluster.metadata.moves import ASSIGNMENTS_MAX
-from streamlog.cluster.metadata.nodes import ClusterVersion
+from streamlog.cluster.metadata.nodes import RaiseClusterVersionResult
 from streamlog.cluster.metadata.records import (
     Assignment,
     ClusterVersionRaised,
@@ -110,8 +110,8 @@ def test_a_move_keeps_who_stays_and_gives_new_ids_to_who_comes() -> None:
     assert [replica.node_id for replica in partition.leaving] == [go]
     assert partition.moving
     assert partition.version == 1
-    assert partition.placed_offset(partition.replicas[0]) == before.placed_offsets[0]
-    assert partition.placed_offset(partition.replicas[2]) == bench.records - 1
+    assert partition.metadata_offset_of_placement(partition.replicas[0]) == before.placed_offsets[0]
+    assert partition.metadata_offset_of_placement(partition.replicas[2]) == bench.records - 1
     bench.settle("a")
     settled = bench.partition("a")
     assert not settled.moving
@@ -665,17 +665,17 @@ def test_the_cluster_version_rises_once_all_nodes_know_it(monkeypatch: pytest.Mo
     """And never falls; who does not know it is refused from then on."""
     monkeypatch.setattr(codec, "NEWEST_VERSION", 4)
     bench = Bench(nodes=3)
-    assert bench.do(RaiseClusterVersion()) == ClusterVersion(1)
+    assert bench.do(RaiseClusterVersion()) == RaiseClusterVersionResult(1)
     for node in (1, 2):
         bench.do(registration(node, 3))
     refusal = bench.refused(RaiseClusterVersion(3))
     assert refusal.reason is Reason.INVALID_REQUEST
     assert "version 3 is not known to all nodes (node 3 supports 1)" in refusal.message
     bench.do(registration(3, 4))
-    assert bench.do(RaiseClusterVersion(validate_only=True)) == ClusterVersion(3)
+    assert bench.do(RaiseClusterVersion(validate_only=True)) == RaiseClusterVersionResult(3)
     assert bench.state.cluster_version == 1
-    assert bench.do(RaiseClusterVersion(request_id=9)) == ClusterVersion(3)
-    assert bench.do(RaiseClusterVersion(3, request_id=9)) == ClusterVersion(3)
+    assert bench.do(RaiseClusterVersion(request_id=9)) == RaiseClusterVersionResult(3)
+    assert bench.do(RaiseClusterVersion(3, request_id=9)) == RaiseClusterVersionResult(3)
     assert (bench.state.cluster_version, bench.state.newest_supported_version) == (3, 3)
     assert "cannot go back to 2" in bench.refused(RaiseClusterVersion(2)).message
     refusal = bench.refused(registration(1, 2))
@@ -705,7 +705,7 @@ def test_listeners_of_nodes_are_stored() -> None:
     )
     bench = Bench(nodes=0)
     bench.do(command)
-    assert bench.state.nodes[NodeId(1)].address_at("outside") == "n1:1"
+    assert bench.state.nodes[NodeId(1)].address_for_listener("outside") == "n1:1"
     bench.do(RaiseClusterVersion())
     bench.do(command)
-    assert bench.state.nodes[NodeId(1)].address_at("outside") == "n1.example.com:1"
+    assert bench.state.nodes[NodeId(1)].address_for_listener("outside") == "n1.example.com:1"

@@ -22,7 +22,7 @@ from replication.types import Replica as Place
 from streamlog.cluster.local_state import LocalStateFile
 from streamlog.cluster.metadata.records import RegisterNode
 from streamlog.cluster.metadata.state import BootstrapRecord
-from streamlog.cluster.metadata_replica import MetadataReplica
+from streamlog.cluster.metadata_replica import MetadataReplicaOpener
 from streamlog.cluster.problems import NodeProblems
 
 BOOTSTRAP_RECORD = BootstrapRecord(
@@ -89,7 +89,7 @@ async def test_no_replica_is_made_twice(
         creation=SimpleNamespace(local_replica_id=ReplicaId(4)), log=SimpleNamespace(lost=True)
     )
     metadata, host = _Metadata(next_id=then), _Host(group)
-    replica = MetadataReplica(
+    replica = MetadataReplicaOpener(
         SimpleNamespace(node_id=NodeId(1), directory_id=DirectoryId(11), cluster_id=5),
         local,
         host,  # type: ignore[arg-type]

@@ -25,9 +25,9 @@ from streamlog.cluster.metadata.codec import encode_record
 from streamlog.cluster.metadata.records import NodeRegistered, NodeRemoved
 from streamlog.cluster.metadata.state import BootstrapRecord, MetadataState, Node, initial_state
 from streamlog.cluster.remembered_nodes import (
-    RememberedAddress,
+    NodeAddressFromLog,
+    controllers_in_local_log,
     read_addresses_from_log,
-    remembered_controllers,
 )
 from streamlog.cluster.view import ClusterView
 from streamlog.model.settings.node import NodeConfig
@@ -113,8 +113,8 @@ def new_view() -> ClusterView:
     return ClusterView(NodeConfig(node_id=1, bind="n1:1", insecure=True, controllers=configured))
 
 
-def remembered(address: str, known_at: int) -> RememberedAddress:
-    return RememberedAddress(address, Position(known_at))
+def remembered(address: str, known_at: int) -> NodeAddressFromLog:
+    return NodeAddressFromLog(address, Position(known_at))
 
 
 def registered(*node_ids: NodeId) -> MetadataState:
@@ -130,7 +130,7 @@ def test_a_remembered_address_goes_first_until_the_metadata_is_as_new() -> None:
     """Before the configured one, and before one that is registered in older metadata; each one
     for itself. Then what is registered counts."""
     view = new_view()
-    view.remember_addresses(
+    view.use_addresses_from_log(
         {TWO: remembered("remembered-2:1", 20), FOUR: remembered("remembered-4:1", 10)}
     )
 
@@ -152,7 +152,7 @@ def test_remembered_nodes_are_among_the_others_until_the_metadata_is_as_new() ->
     """A registration that was cut away with the log's tail is forgotten when the metadata has come
     to its place, also by a change that is not of nodes; one that was committed stays."""
     view = new_view()
-    view.remember_addresses(
+    view.use_addresses_from_log(
         {FOUR: remembered("remembered-4:1", 10), FIVE: remembered("remembered-5:1", 20)}
     )
     assert view.other_nodes() == view.addresses.nodes() == (TWO, THREE, FOUR, FIVE)
@@ -172,7 +172,7 @@ def test_neither_this_node_nor_a_removed_one_is_among_the_others() -> None:
     view = new_view()
     state = replace(registered(ONE, TWO, THREE), removed_nodes=frozenset({FOUR}))
     view.update(state, Position(5))
-    view.remember_addresses({n: remembered(f"remembered-{n}:1", 10) for n in (ONE, FOUR, FIVE)})
+    view.use_addresses_from_log({n: remembered(f"remembered-{n}:1", 10) for n in (ONE, FOUR, FIVE)})
     assert view.other_nodes() == (TWO, THREE, FIVE)
 
 
@@ -181,13 +181,13 @@ def test_to_remember_what_is_known_already_changes_nothing() -> None:
     newer is taken all the same."""
     view = new_view()
     view.update(registered(ONE, TWO, THREE), Position(10))
-    view.remember_addresses(
+    view.use_addresses_from_log(
         {TWO: remembered("remembered-2:1", 10), FOUR: remembered("remembered-4:1", 7)}
     )
     assert view.address_of(TWO) == "registered-2:1"
     assert view.address_of(FOUR) is None
     assert view.other_nodes() == (TWO, THREE)
-    view.remember_addresses(
+    view.use_addresses_from_log(
         {TWO: remembered("remembered-2:1", 10), FIVE: remembered("remembered-5:1", 11)}
     )
     assert view.address_of(TWO) == "registered-2:1"
@@ -233,7 +233,7 @@ def metadata_log(*, rotten: bool = False) -> MemoryLog:
     ],
 )
 def test_an_address_is_known_behind_the_record_that_names_it(
-    begin: int, rotten: bool, found: dict[NodeId, RememberedAddress]
+    begin: int, rotten: bool, found: dict[NodeId, NodeAddressFromLog]
 ) -> None:
     """Not at the end of the entry or of the log, which may be cut and take long to grow again; of a
     node that registers twice the newer record counts. Damage ends the search."""
@@ -247,8 +247,8 @@ def test_remembered_are_the_voters_of_both_configurations() -> None:
     voters = BOOTSTRAP_RECORD.membership.voters
     group.membership = Membership(voters[1:], voters[:2])
     host = SimpleNamespace(groups={METADATA_GROUP: group})
-    assert remembered_controllers(host) == (1, 2, 3)
-    assert remembered_controllers(SimpleNamespace(groups={})) == ()
+    assert controllers_in_local_log(host) == (1, 2, 3)
+    assert controllers_in_local_log(SimpleNamespace(groups={})) == ()
 
 
 def test_a_configured_address_is_no_registered_one() -> None:
@@ -256,7 +256,7 @@ def test_a_configured_address_is_no_registered_one() -> None:
     view = new_view()
     assert view.address_of(TWO) is not None
     assert not view.addresses.is_self_registered(TWO)
-    view.remember_addresses({TWO: remembered("remembered-2:1", 10)})
+    view.use_addresses_from_log({TWO: remembered("remembered-2:1", 10)})
     assert view.addresses.is_self_registered(TWO)
     view.update(registered(ONE, THREE), Position(5))
     assert view.addresses.is_self_registered(TWO)

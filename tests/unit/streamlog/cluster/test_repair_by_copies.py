@@ -29,7 +29,7 @@ from replication.types import (
     Term,
     WriteSequence,
 )
-from streamlog.cluster.calls import PeerChannels, refusal_of
+from streamlog.cluster.calls import PeerChannels, decode_remote_error
 from streamlog.cluster.repair import (
     RETRY_PAUSE_MS,
     SEGMENT_DELETION_WAIT_MS,
@@ -75,12 +75,12 @@ class RepairedLog(MemoryLog):
         at, end = DAMAGED
         assert start == at
         if self.has_let_go:
-            self._damage.close_report(self.creation.group_id, start, repaired=False)
+            self._damage.clear_damage(self.creation.group_id, start, repaired=False)
             return False
         while at < end:
             entries, _ = await fetch(at, end)
             at = entries[-1].end
-        self._damage.close_report(self.creation.group_id, start, repaired=True)
+        self._damage.clear_damage(self.creation.group_id, start, repaired=True)
         return True
 
 
@@ -379,7 +379,7 @@ def test_for_a_damaged_snapshot_a_copy_is_asked(*, leads: bool) -> None:
     assert (world.log.repairs, world.group.copies_asked, world.is_open) == (0, 2, True)
     assert world.handed_over == ([(OFFSETS.group_id, 0)] if leads else [])
     assert source.asked == 2
-    world.damage.close_report(OFFSETS.group_id, Position(0), repaired=True, of_snapshot=True)
+    world.damage.clear_damage(OFFSETS.group_id, Position(0), repaired=True, of_snapshot=True)
     assert (world.is_open, world.damage.repaired_count) == (False, 1)
 
 
@@ -481,7 +481,7 @@ def reason_of(host: GroupHost, request: bytes) -> Reason | None:
         try:
             await serve_read_log(host, CALL, request)
         except CallFailed as failed:
-            refusal = refusal_of(failed)
+            refusal = decode_remote_error(failed)
             assert refusal is not None
             return refusal.reason
         return None

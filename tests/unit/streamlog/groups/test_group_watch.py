@@ -14,7 +14,7 @@ from streamlog.groups import alarms as group_alarms
 from streamlog.groups import watch as group_watch
 from streamlog.groups.alarms import GroupAlarms
 from streamlog.groups.lag import UnreadBacklog
-from streamlog.groups.survey import GroupPosition, GroupSurvey
+from streamlog.groups.survey import GroupCommittedOffset, GroupSurvey
 from streamlog.groups.watch import build_report
 
 WALL_MS = 1_000_000
@@ -24,8 +24,8 @@ def pair(number: int, topic_id: int = 7) -> Pair:
     return Pair(TopicId(topic_id), PartitionNumber(number))
 
 
-def position(group: str, number: int, offset: int) -> GroupPosition:
-    return GroupPosition(GroupName(group), pair(number), CommittedOffset(offset))
+def position(group: str, number: int, offset: int) -> GroupCommittedOffset:
+    return GroupCommittedOffset(GroupName(group), pair(number), CommittedOffset(offset))
 
 
 def name_of(partition: Pair) -> str:

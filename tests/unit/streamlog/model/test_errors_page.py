@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from contract.pages.errors import CODE_NAMES, render
-from streamlog.client.errors import from_wire
+from streamlog.client.errors import error_from_proto
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.serving.error_mapping import to_proto
 from tests.support.source import mentioning, tree_of
@@ -91,7 +91,7 @@ def test_a_reason_is_complete(reason: Reason) -> None:
     assert info.code in CODE_NAMES
     assert info.documentation.endswith(".")
     assert info.advice.endswith(".")
-    seen = from_wire(to_proto(StreamlogError(reason, "what happened")))
+    seen = error_from_proto(to_proto(StreamlogError(reason, "what happened")))
     assert (seen.code, seen.retriable, seen.indefinite) == (
         info.code,
         info.retriable,

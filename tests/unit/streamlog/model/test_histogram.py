@@ -20,7 +20,7 @@ def test_it_counts_as_a_plain_count_does(bounds: list[int], values: list[int]) -
     for value in values:
         histogram.add(value)
     expected = [(float(bound), sum(value <= bound for value in values)) for bound in bounds]
-    assert histogram.cumulative() == [*expected, (math.inf, len(values))]
+    assert histogram.cumulative_counts() == [*expected, (math.inf, len(values))]
     assert histogram.count == len(values)
     assert histogram.total == sum(values)
 

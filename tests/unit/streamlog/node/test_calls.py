@@ -7,7 +7,7 @@ from google.protobuf import descriptor_pool
 
 from jepsen_like.sim.ports.scheduler import silence
 from replication.ports import CallFailed, Service
-from streamlog.node.calls import MESSAGE_SLACK_BYTES, CallCounters, CallGate
+from streamlog.node.calls import MESSAGE_SLACK_BYTES, CallCounters, CallMeterAndLimiter
 from streamlog.node.node import PUBLIC_SERVICES
 from tests.support.fakes.calls import CALL
 from tests.support.simulated.node_world import NodeWorld
@@ -34,7 +34,8 @@ def test_no_method_goes_around_the_gate() -> None:
     around = [
         method
         for method, handler in served.items()
-        if not isinstance(handler, partial) or not isinstance(handler.func.__self__, CallGate)
+        if not isinstance(handler, partial)
+        or not isinstance(handler.func.__self__, CallMeterAndLimiter)
     ]
     assert not around
 
@@ -50,7 +51,7 @@ async def test_messages_of_clients_are_bounded(nodes_only) -> None:
     async def length(_call, request):
         return b"%d" % len(request)
 
-    gate = CallGate(Clock(), CallCounters(lambda _method, _reason: None), 1_000)  # type: ignore[arg-type]
+    gate = CallMeterAndLimiter(Clock(), CallCounters(lambda _method, _reason: None), 1_000)  # type: ignore[arg-type]
     call = gate.wrap_service(Service("s", {"Length": length}, {}, nodes_only)).unary["Length"]
     at_most = 1_000 + MESSAGE_SLACK_BYTES
     assert await call(CALL, bytes(at_most)) == b"%d" % at_most

@@ -7,14 +7,14 @@ import pytest
 from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.node import NodeConfig
 from streamlog.node.process import host_plan
-from streamlog.node.process.host_plan import HOST_BUDGET_SETTINGS, plan_host, usable_cores
+from streamlog.node.process.host_plan import HOST_BUDGET_SETTINGS, plan_host_nodes, usable_cores
 
 
 @pytest.fixture
 def plan(tmp_path):
     def planned(settings):
         texts = dict(each.split("=", 1) for each in settings.split())
-        return plan_host(NodeConfig.from_text(texts), tmp_path)
+        return plan_host_nodes(NodeConfig.from_text(texts), tmp_path)
 
     return planned
 

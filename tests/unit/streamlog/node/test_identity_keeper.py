@@ -14,7 +14,7 @@ from jepsen_like.sim.ports.disk import DiskOperation, SimDisk
 from jepsen_like.sim.ports.scheduler import silence
 from replication.errors import StorageFailed
 from replication.types import DirectoryId, NodeId
-from streamlog.node.identity_keeper import IdentityKeeper
+from streamlog.node.identity_keeper import IdentityFileRepairer
 from streamlog.storage.identity import (
     PATH,
     IdentityRefused,
@@ -88,7 +88,7 @@ class Directory:
             self.disk, random.Random(1), cluster_id=0, node_id=NodeId(3), wall_ms=5
         )
         self.identity = await adopt_cluster(self.disk, self.blank, 77)
-        self.keeper = IdentityKeeper(self.disk, self.identity, self.failures.append)
+        self.keeper = IdentityFileRepairer(self.disk, self.identity, self.failures.append)
         return self
 
 

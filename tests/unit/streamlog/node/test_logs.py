@@ -10,7 +10,7 @@ from collections.abc import Iterator
 import pytest
 
 from streamlog.node.process import logs
-from streamlog.node.process.logs import EventFormatter, ProcessLogging
+from streamlog.node.process.logs import LogEventFormatter, ProcessLogging
 
 
 @pytest.fixture(autouse=True)
@@ -94,7 +94,7 @@ def test_secrets_are_redacted_by_name_and_by_shape(as_json: bool) -> None:
         "pem": "-----BEGIN PRIVATE KEY-----\nMARKER\n-----END PRIVATE KEY-----",
         "user": "\x1b[2J",
     }
-    line = EventFormatter(1, as_json=as_json).format(logging.makeLogRecord(values))
+    line = LogEventFormatter(1, as_json=as_json).format(logging.makeLogRecord(values))
     assert "MARKER" not in line
     assert "\x1b" not in line
     assert "/kept" in line

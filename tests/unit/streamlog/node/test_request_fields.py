@@ -10,7 +10,7 @@ from jepsen_like.fuzz.closed_node import METHODS, request_of
 from jepsen_like.sim.ports.clock import SimClock
 from jepsen_like.sim.ports.scheduler import Scheduler
 from replication.ports import ANONYMOUS, CallFailed, IncomingCall, Service
-from streamlog.node.calls import CallCounters, CallGate
+from streamlog.node.calls import CallCounters, CallMeterAndLimiter
 
 
 async def through_the_gate(method: str, request: bytes) -> bytes:
@@ -18,7 +18,9 @@ async def through_the_gate(method: str, request: bytes) -> bytes:
         return request
 
     name = METHODS[method].containing_service.full_name
-    gate = CallGate(SimClock(Scheduler(0).new_loop("node")), CallCounters(print), 33 << 20)
+    gate = CallMeterAndLimiter(
+        SimClock(Scheduler(0).new_loop("node")), CallCounters(print), 33 << 20
+    )
     handler = gate.wrap_service(Service(name, {method: echo}, {})).unary[method]
     return await handler(
         IncomingCall(f"/{name}/{method}", ANONYMOUS, "clients", "client", authorization="Bearer x"),

@@ -16,8 +16,8 @@ from streamlog.model.batch import (
 )
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.record_set import (
+    batch_draft_from_values,
     decode_payload,
-    draft_of_values,
     new_compressor,
     new_decompressor,
 )
@@ -28,7 +28,7 @@ VALUES = [b"value %d of a batch that compresses well" % (n % 7) for n in range(5
 
 
 def sent(*, compressed: bool, values: list[bytes] = VALUES) -> BatchDraft:
-    draft = draft_of_values(
+    draft = batch_draft_from_values(
         values,
         topic_id=1,
         partition=2,

@@ -20,7 +20,7 @@ from replication.types import (
 )
 from streamlog.model.batch import HAS_PRODUCER, BatchDraft
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.model.record_set import draft_of_values
+from streamlog.model.record_set import batch_draft_from_values
 from streamlog.partitions.partition import LocalPartition
 from streamlog.partitions.proposer import PartitionAppendResult
 from streamlog.storage.segments.log_state import DuplicateBatch, FreshBatch
@@ -56,7 +56,7 @@ def leader() -> tuple[MemoryGroup, LocalPartition, Judge]:
 
 
 def batch() -> BatchDraft:
-    draft = draft_of_values(
+    draft = batch_draft_from_values(
         [b"a", b"b"], topic_id=TOPIC, partition=0, timestamp_ms=1, compressor=None
     )
     return replace(draft, format_and_flags=draft.format_and_flags | HAS_PRODUCER, producer_id=5)

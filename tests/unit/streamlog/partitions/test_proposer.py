@@ -8,7 +8,7 @@ from jepsen_like.sim.ports.scheduler import silence
 from replication.errors import DiskFull, LeadershipLost, NotLeader
 from streamlog.model import batch as format_
 from streamlog.model.errors import Reason
-from streamlog.model.record_set import draft_of_values
+from streamlog.model.record_set import batch_draft_from_values
 from streamlog.partitions.proposer import BUSY_BATCHES, WAITING_BYTES_MAX
 from streamlog.storage.entry_codec import BatchEntryCodec
 from streamlog.v1.record_pb2 import RecordSet
@@ -17,7 +17,9 @@ from tests.support.simulated.node_world import NodeWorld
 
 
 def batch(*values, producer=None, sequence=0):
-    draft = draft_of_values(values, topic_id=1, partition=0, timestamp_ms=1, compressor=None)
+    draft = batch_draft_from_values(
+        values, topic_id=1, partition=0, timestamp_ms=1, compressor=None
+    )
     if producer is None:
         return draft
     flags = draft.format_and_flags | format_.HAS_PRODUCER
@@ -59,7 +61,7 @@ class World(ClosedWorld):
         return self.scheduler.complete(life.loop.create_task(running()), 60)
 
     def append(self, draft, **options):
-        config = self.appender.config_of(1)
+        config = self.appender.writable_config_of(1)
         return self.appender.append(self.partition, draft, config, **options)
 
     def settle(self, appends):

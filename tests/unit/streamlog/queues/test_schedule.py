@@ -45,7 +45,9 @@ def coordinator(world, node=1):
 
 
 def leader(world):
-    return next(n.node_id for n in world.cluster.running() if coordinator(world, n.node_id).is_leading)
+    return next(
+        n.node_id for n in world.cluster.running() if coordinator(world, n.node_id).is_leading
+    )
 
 
 def soon(world, delay_ms):

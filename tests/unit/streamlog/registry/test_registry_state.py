@@ -36,7 +36,7 @@ def random_decision(random, state):
     )
     match random.randrange(7):
         case 0 | 1:
-            basis = decisions.collect_check_inputs(state, subject, schema)
+            basis = decisions.collect_compatibility_inputs(state, subject, schema)
             request = pb.RegisterSchemaRequest(subject=subject, schema=schema)
             return decisions.decide_registration(request, basis, basis.source.content, user, state)
         case 2:
@@ -47,7 +47,7 @@ def random_decision(random, state):
                 version=random.randrange(4),
                 deleted=random.random() < 0.3,
             )
-            basis = decisions.collect_check_inputs(
+            basis = decisions.collect_compatibility_inputs(
                 state, subject, schema, imported_id=imported.schema_id
             )
             return decisions.decide_import(imported, basis, basis.source.content, user, state)
@@ -91,11 +91,11 @@ def test_a_decision_refuses_a_check_that_missed_another_version():
     """Turns prevent this race within a term, but safety must not depend on them."""
     request = pb.RegisterSchemaRequest(subject="a", schema={"schema_type": 1, "text": "t"})
     state = MACHINE.initial()
-    basis = decisions.collect_check_inputs(state, "a", request.schema)
+    basis = decisions.collect_compatibility_inputs(state, "a", request.schema)
     state = after(
         state, decisions.decide_registration(request, basis, basis.source.content, "", state)
     )
-    with pytest.raises(decisions.CheckOutdated):
+    with pytest.raises(decisions.CompatibilityCheckOutdated):
         decisions.decide_registration(
             request, basis, basis.source.content._replace(text="u"), "", state
         )
@@ -122,8 +122,8 @@ def test_the_bytes_of_cluster_version_10_keep_their_meaning():
         RegistryVersionEntry("a", 1, 7, False, "u"),
         RegistryVersionEntry("b", 2, 8, True, ""),
     ]
-    assert state.content_of(7) == SchemaContent(pb.SCHEMA_TYPE_AVRO, "t")
-    assert state.content_of(8) == SchemaContent(
+    assert state.schema_content_by_id(7) == SchemaContent(pb.SCHEMA_TYPE_AVRO, "t")
+    assert state.schema_content_by_id(8) == SchemaContent(
         pb.SCHEMA_TYPE_PROTOBUF, "p", (VersionReference("n", "a", 1),)
     )
     assert state.effective_config("a") == pb.SubjectConfig(

@@ -9,7 +9,11 @@ import pytest
 
 from jepsen_like.sim.ports.disk import NO_LATENCY, SimDisk
 from replication.types import GroupId
-from streamlog.storage.log_file import LOG_FILE_VERSION, read_log_file, write_log_file
+from streamlog.storage.log_file import (
+    LOG_FILE_VERSION,
+    read_file_with_log_identity,
+    write_file_with_log_identity,
+)
 from streamlog.storage.sealed_file import DamagedFile, UnknownVersion, write_sealed
 from streamlog.storage.segments.segment_file import SegmentIdentity
 from tests.support.simulated.store_harness import run
@@ -30,10 +34,10 @@ def test_what_was_written_is_read() -> None:
 
     async def work() -> None:
         disk = await new_disk()
-        assert await read_log_file(disk, PATH, MAGIC, IDENTITY) is None
-        await write_log_file(disk, PATH, MAGIC, IDENTITY, b"content")
+        assert await read_file_with_log_identity(disk, PATH, MAGIC, IDENTITY) is None
+        await write_file_with_log_identity(disk, PATH, MAGIC, IDENTITY, b"content")
         for identity in (IDENTITY, None):
-            assert await read_log_file(disk, PATH, MAGIC, identity) == b"content"
+            assert await read_file_with_log_identity(disk, PATH, MAGIC, identity) == b"content"
 
     run(work())
 
@@ -42,8 +46,8 @@ def test_what_was_written_is_read() -> None:
 def test_a_prefix_becomes_the_beginning_of_the_content(size_bytes: int) -> None:
     async def work() -> None:
         disk, content = await new_disk(), random.Random(0).randbytes(size_bytes)
-        await write_log_file(disk, PATH, MAGIC, IDENTITY, content, b"head")
-        assert await read_log_file(disk, PATH, MAGIC, IDENTITY) == b"head" + content
+        await write_file_with_log_identity(disk, PATH, MAGIC, IDENTITY, content, b"head")
+        assert await read_file_with_log_identity(disk, PATH, MAGIC, IDENTITY) == b"head" + content
 
     run(work())
 
@@ -62,9 +66,9 @@ def test_a_file_of_another_log_is_damage(other: SegmentIdentity) -> None:
 
     async def work() -> None:
         disk = await new_disk()
-        await write_log_file(disk, PATH, MAGIC, other, b"content")
+        await write_file_with_log_identity(disk, PATH, MAGIC, other, b"content")
         with pytest.raises(DamagedFile, match=r"belongs to .*, not to .*") as caught:
-            await read_log_file(disk, PATH, MAGIC, IDENTITY)
+            await read_file_with_log_identity(disk, PATH, MAGIC, IDENTITY)
         assert caught.value.path == PATH
 
     run(work())
@@ -77,12 +81,12 @@ def test_versions() -> None:
     async def work() -> None:
         disk = await new_disk()
         await write_sealed(disk, PATH, MAGIC, 1, b"content")
-        assert await read_log_file(disk, PATH, MAGIC, IDENTITY) == b"content"
+        assert await read_file_with_log_identity(disk, PATH, MAGIC, IDENTITY) == b"content"
         await write_sealed(disk, PATH, MAGIC, LOG_FILE_VERSION + 1, b"content")
         with pytest.raises(UnknownVersion):
-            await read_log_file(disk, PATH, MAGIC, IDENTITY)
+            await read_file_with_log_identity(disk, PATH, MAGIC, IDENTITY)
         await write_sealed(disk, PATH, MAGIC, LOG_FILE_VERSION, b"content")
         with pytest.raises(DamagedFile, match="7 bytes of content"):
-            await read_log_file(disk, PATH, MAGIC, IDENTITY)
+            await read_file_with_log_identity(disk, PATH, MAGIC, IDENTITY)
 
     run(work())

@@ -56,7 +56,7 @@ def test_what_was_written_is_there_after_a_clean_stop() -> None:
         await again.start(recorder)
         found = again.logs[GroupId(1)]
         assert isinstance(found, GroupLog)
-        assert not again.unclean_start
+        assert not again.had_unclean_shutdown
         assert found.hard_state == HardState(Term(2), ReplicaId(3))
         assert await content(found) == tuple(written)
         assert found.end == log.end

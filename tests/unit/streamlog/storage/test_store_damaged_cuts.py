@@ -158,7 +158,7 @@ def test_a_copy_of_the_whole_log_takes_its_place() -> None:
             await installer.write(each[3])
         await installer.finish()
         world.append(2, b"in its place")
-        world.store.damage.close_report(GroupId(1), Position(0), repaired=False)
+        world.store.damage.clear_damage(GroupId(1), Position(0), repaired=False)
         await world.check_sound()
 
     run(work())

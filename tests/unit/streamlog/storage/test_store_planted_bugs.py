@@ -14,7 +14,7 @@ from replication.types import Position
 from streamlog.storage import checkpoint, sealed_file
 from streamlog.storage.checkpoint import LoadedCheckpoint
 from streamlog.storage.checkpointer import Checkpointer
-from streamlog.storage.group.group_files import GroupFiles
+from streamlog.storage.group.group_files import SegmentFileWorker
 from streamlog.storage.group.write_queue import WriteQueue
 from streamlog.storage.journal.journal import Journal
 from streamlog.storage.journal.scan import JournalScan
@@ -55,11 +55,11 @@ def recycle_before_the_checkpoint_is_durable(patch: pytest.MonkeyPatch) -> None:
 
 
 def cut_before_the_truncation_is_durable(patch: pytest.MonkeyPatch) -> None:
-    def truncated(self: GroupFiles) -> Callable[[], None]:
+    def truncated(self: SegmentFileWorker) -> Callable[[], None]:
         self.start_work_if_needed()
         return lambda: None
 
-    patch.setattr(GroupFiles, "pause_for_truncation", truncated)
+    patch.setattr(SegmentFileWorker, "pause_for_truncation", truncated)
 
 
 def checkpoint_without_fsync(patch: pytest.MonkeyPatch) -> None:
@@ -73,7 +73,7 @@ def checkpoint_ahead_of_the_journal(patch: pytest.MonkeyPatch) -> None:
     original = WriteQueue.wait_until_durable
 
     async def settled(self: WriteQueue, index: int) -> None:
-        if index != self.last_index or not self.last_index:
+        if index != self.last_write_index or not self.last_write_index:
             await original(self, index)
 
     patch.setattr(WriteQueue, "wait_until_durable", settled)
@@ -91,14 +91,14 @@ def forget_truncations_in_the_replay(patch: pytest.MonkeyPatch) -> None:
         while self.pieces and self.pieces[-1].begin.end >= end:
             self.pieces.pop()
         if not self.pieces:
-            self.trusted_end = min(self.trusted_end, Position(end))
+            self.valid_file_end = min(self.valid_file_end, Position(end))
 
     patch.setattr(GroupReplay, "_replay_truncation", truncate)
 
 
 def write_the_reference_before_the_bytes(patch: pytest.MonkeyPatch) -> None:
     async def write_through(self: SegmentLog) -> None:
-        await self.write_pending()
+        await self.write_pending_frames()
 
     patch.setattr(SegmentLog, "write_and_sync", write_through)
 

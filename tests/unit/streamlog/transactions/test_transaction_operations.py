@@ -14,7 +14,7 @@ from jepsen_like.sim.clients.client_adapter import client_environment
 from jepsen_like.sim.ports.clock import SimClock
 from jepsen_like.sim.ports.network import SimNetwork
 from jepsen_like.sim.ports.scheduler import silence
-from streamlog.cli.topics.erase_text import report_text
+from streamlog.cli.topics.erase_text import format_erasure_report
 from streamlog.client import Admin, Client, ClientError, PartitionAssignment, Security
 from streamlog.model.command_failure import CommandFailed
 from streamlog.model.errors import Reason, StreamlogError
@@ -449,7 +449,7 @@ def test_an_erasure_and_the_cleaner_say_that_they_wait_for_a_transaction(world, 
     producer = running(world)
     receipt = world.complete(world.operator.erase_keys("c", ["secret"]))
     world.run(10)
-    text = report_text(world.complete(world.operator.check_erasure("c", receipt)), "")
+    text = format_erasure_report(world.complete(world.operator.check_erasure("c", receipt)), "")
     assert "1 replica waiting" in text
     assert "waits for the transactions that were open" in text
     assert "waits for the open transaction of p" in world.type("streamlog topic describe c")

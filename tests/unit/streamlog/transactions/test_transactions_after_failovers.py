@@ -5,7 +5,7 @@ from copy import copy
 
 import pytest
 
-from consumer_groups.commands import EndStaging
+from consumer_groups.commands import ResolveStagedOffsets
 from consumer_groups.types import GroupName
 from replication.errors import ReplicationError
 from streamlog.model.errors import StreamlogError
@@ -105,10 +105,14 @@ def test_a_coordinator_without_a_majority_answers_nothing(make_world, call):
         if number != deposed:
             world.cluster.pause(world.node(number))
     calls = {
-        "repeated add": lambda: coordinator.add_to_transaction("p", entry.producer, entry.partitions, ()),
-        "refusal": lambda: coordinator.add_to_transaction("unknown", entry.producer, entry.partitions, ()),
+        "repeated add": lambda: coordinator.add_to_transaction(
+            "p", entry.producer, entry.partitions, ()
+        ),
+        "refusal": lambda: coordinator.add_to_transaction(
+            "unknown", entry.producer, entry.partitions, ()
+        ),
         "marker without offsets": lambda: of_groups.end_staging(
-            EndStaging(GroupName("g"), 1, 1, True, 0)
+            ResolveStagedOffsets(GroupName("g"), 1, 1, True, 0)
         ),
     }
     with pytest.raises(ReplicationError):

@@ -15,7 +15,7 @@ from streamlog.cli import remote
 from streamlog.cli.main import build
 from streamlog.cli.operators import recovery
 from streamlog.client import Recovery, RecoveryMember, RecoveryNode
-from streamlog.client.operate.survivors import Survivor, SurvivorComparison
+from streamlog.client.operate.survivors import SurvivingReplica, SurvivorComparison
 from streamlog.model.command_failure import CommandFailed
 
 
@@ -42,7 +42,8 @@ def plan(
 def test_a_worse_replica_is_refused() -> None:
     """With both positions, and the ways out; unless the better one is passed over by name."""
     worse = SurvivorComparison(
-        Survivor(3, "n3:1", 5, 100), (Survivor(4, "n4:1", 6, 90), Survivor(5, "n5:1", 6, 80))
+        SurvivingReplica(3, "n3:1", 5, 100),
+        (SurvivingReplica(4, "n4:1", 6, 90), SurvivingReplica(5, "n5:1", 6, 80)),
     )
     with pytest.raises(CommandFailed) as caught:
         recovery._refuse_if_better_replica(worse, ())
@@ -62,12 +63,15 @@ def test_a_worse_replica_is_refused() -> None:
 def test_all_that_is_known_of_the_others_is_told() -> None:
     """The best first, then replicas of no use, and nodes that did not answer."""
     left = SurvivorComparison(
-        Survivor(3, "n3:1", 5, 100),
-        (Survivor(4, "n4:1", 6, 90), Survivor(7, "n7:1", 5, 70, "a majority is alive")),
+        SurvivingReplica(3, "n3:1", 5, 100),
+        (
+            SurvivingReplica(4, "n4:1", 6, 90),
+            SurvivingReplica(7, "n7:1", 5, 70, "a majority is alive"),
+        ),
         ((6, "its log is damaged"),),
         (1, 2, 8),
     )
-    assert recovery._recovery_lines("t/0", plan(3, 5, 100), left)[-6:] == [
+    assert recovery._recovery_summary_lines("t/0", plan(3, 5, 100), left)[-6:] == [
         "replicas that are left, best first:",
         "  node 4: last term 6, end 90 (better than the one on node 3)",
         "  node 3: last term 5, end 100 (chosen)",

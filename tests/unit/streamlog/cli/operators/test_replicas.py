@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from streamlog.cli.operators.replicas import compute_totals
+from streamlog.cli.operators.replicas import compute_cluster_totals
 from streamlog.client import ReplicaDescription, TopicListing
 from streamlog.tools.doctor.replicas import IN_SYNC_LAG_MAX, in_sync_node_ids
 
@@ -49,7 +49,9 @@ def test_a_sum_is_exact_if_leaders_without_holes_report_all_partitions(
     change, partitions, is_exact
 ):
     leader = replace(replica(1, 10, 30, 30), **{"role": "leader", "dense_offsets": True, **change})
-    assert compute_totals([TopicListing("t", 1, partitions, 1)], [leader]).is_exact == is_exact
+    assert (
+        compute_cluster_totals([TopicListing("t", 1, partitions, 1)], [leader]).is_exact == is_exact
+    )
 
 
 def test_a_lost_replica_is_no_help() -> None:
@@ -64,5 +66,5 @@ def test_sums() -> None:
     stored = [replica(n, 10, 30, 30) for n in (1, 2)]
     stored += [replica(1, 0, 500, 500, "__consumer_offsets")]
     listed = [TopicListing("t", 1, 2, 2), TopicListing("__consumer_offsets", 2, 1, 1)]
-    totals = compute_totals(listed, stored)
+    totals = compute_cluster_totals(listed, stored)
     assert str(totals) == "up to 20 records, 300 B on disk, 1 partition under-replicated"

@@ -26,7 +26,7 @@ from streamlog.client import (
     ResourceType,
     Worker,
 )
-from streamlog.client.operate.mqtt import MqttOperations
+from streamlog.client.operate.mqtt import MqttAdminMethods
 from streamlog.model.access.rules import RULES, AllowedCallers
 from tests.support.avro_schemas import FIRST
 from tests.support.simulated.client_world import ClientWorld, simulated
@@ -283,7 +283,7 @@ async def test_an_operation_needs_the_grants_of_its_rule_and_no_more(
 def test_the_table_has_every_method_and_every_call() -> None:
     methods = {name for name, _ in inspect.getmembers(Admin, inspect.isfunction) if name[0] != "_"}
     # test_access_matrix.py and test_messaging_service.py cover the permissions of messaging.
-    assert methods - {"close", *dir(MqttOperations)} == OF_ADMIN.keys()
+    assert methods - {"close", *dir(MqttAdminMethods)} == OF_ADMIN.keys()
     source = "".join(map(Path.read_text, Path(streamlog.client.__file__).parent.rglob("*.py")))
     used = {name for name in RULE if re.search(rf'["}}/]{name}"|\b{name}Request\(', source)}
     used -= {*RULES["streamlog.v1.MessagingService"], *RULES["streamlog.v1.MqttService"]}

@@ -58,7 +58,9 @@ def table(*items, keep_invalid=False):
     rows = [{"topic": "t", "partition": 2, "offset": n, "value": v} for n, v in enumerate(values)]
     batch = pa.RecordBatch.from_pylist(rows, RECORD_SCHEMA)
     types, plain, _ = registered_values.infer_type(batch["value"], schemas, pa.struct([]))
-    fields = registered_values.schema_of(reduce(registered_values.widen_struct, types), plain)
+    fields = registered_values.merge_into_arrow_schema(
+        reduce(registered_values.widen_struct, types), plain
+    )
     result = ArrowLayout(fields, keep_invalid).convert_batch(batch, schemas)
     result.validate(full=True)
     return result

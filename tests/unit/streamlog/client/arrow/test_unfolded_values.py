@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 
 from streamlog.client import RecordUndecodable
 from streamlog.client.arrow.batches import RECORD_SCHEMA
-from streamlog.client.arrow.json_types import schema_of
+from streamlog.client.arrow.json_types import to_storable_schema
 from streamlog.client.arrow.json_values import infer_type
 from streamlog.client.arrow.values import ArrowLayout
 from streamlog.v1.record_pb2 import Header, Record
@@ -23,7 +23,7 @@ def unfolded(values, form=None, *, keep_invalid=False):
     rows = [{"topic": "t", "partition": 2, "offset": n, "value": v} for n, v in enumerate(values)]
     batch = pa.RecordBatch.from_pylist(rows, RECORD_SCHEMA)
     if form is None:
-        form = schema_of(infer_type(batch["value"], pa.struct([]))[0])
+        form = to_storable_schema(infer_type(batch["value"], pa.struct([]))[0])
     result = ArrowLayout(form, keep_invalid).convert_batch(batch)
     result.validate(full=True)
     return result

@@ -4,7 +4,7 @@ from importlib import import_module
 
 import pytest
 
-from streamlog.client.connections.connection import method_of
+from streamlog.client.connections.connection import grpc_method_path
 
 
 @pytest.mark.parametrize("name", ["access", "admin", "group", "log", "queue", "record", "schedule"])
@@ -14,4 +14,4 @@ def test_the_request_names_its_method(name: str) -> None:
     for method in service.methods:
         if not method.client_streaming:
             request = getattr(module, method.input_type.name)()
-            assert method_of(request) == f"/{service.full_name}/{method.name}"
+            assert grpc_method_path(request) == f"/{service.full_name}/{method.name}"

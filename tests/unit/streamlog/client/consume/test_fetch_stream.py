@@ -9,12 +9,12 @@ from typing import cast
 
 from streamlog.client.connections.backoff import Backoff
 from streamlog.client.connections.connection import NodeConnection
-from streamlog.client.connections.node_watch import NodeWatch
+from streamlog.client.connections.node_watch import FrozenNodeDetector
 from streamlog.client.consume.fetch_stream import (
     FetchCall,
     FetchPolicy,
     FetchStream,
-    PartitionFetch,
+    PartitionFetchState,
 )
 from streamlog.client.errors import ClientError
 from streamlog.v1.log_service_pb2 import FetchRequest, FetchResponse
@@ -28,7 +28,7 @@ class Wire:
     def __init__(self) -> None:
         self.sent: asyncio.Queue[FetchRequest] = asyncio.Queue()
         self.coming: asyncio.Queue[FetchResponse] = asyncio.Queue()
-        self.watch = NodeWatch(self.address, self._no, self._no)
+        self.watch = FrozenNodeDetector(self.address, self._no, self._no)
 
     async def _no(self) -> bool:
         return False
@@ -53,22 +53,22 @@ class Owner:
     """Notes what it is given."""
 
     def __init__(self) -> None:
-        self.taken: asyncio.Queue[tuple[PartitionFetch, int]] = asyncio.Queue()
+        self.taken: asyncio.Queue[tuple[PartitionFetchState, int]] = asyncio.Queue()
 
     def on_response(
-        self, call: FetchCall, state: PartitionFetch, response: FetchResponse, size_bytes: int
+        self, call: FetchCall, state: PartitionFetchState, response: FetchResponse, size_bytes: int
     ) -> None:
         self.taken.put_nowait((state, response.next_offset))
 
-    def on_stream_lost(self, states: Sequence[PartitionFetch], error: ClientError) -> None:
+    def on_stream_lost(self, states: Sequence[PartitionFetchState], error: ClientError) -> None:
         raise AssertionError(error)
 
     def on_defect(self, error: BaseException) -> None:
         raise AssertionError(error)
 
 
-def fetched_from(offset: int) -> PartitionFetch:
-    state = PartitionFetch("events", 1, 0, Backoff(1, 1, random.Random(1)))
+def fetched_from(offset: int) -> PartitionFetchState:
+    state = PartitionFetchState("events", 1, 0, Backoff(1, 1, random.Random(1)))
     state.fetch_offset = offset
     return state
 

@@ -55,11 +55,11 @@ async def test_records_are_done_when_the_next_are_asked_for(
     source.positions[A] = 10
     progress.on_records_returned(A)
     assert progress.has_records_in_process(A)
-    assert (progress.done_offset(A), progress.returned_offset(A)) == (0, 10)
+    assert (progress.processed_offset(A), progress.returned_offset(A)) == (0, 10)
     assert progress.uncommitted_offsets([A, B], handed=True) == {A: 10, B: 0}
-    assert not progress.advanced.is_set()
+    assert not progress.records_finished.is_set()
     progress.on_read_requested()
-    assert progress.advanced.is_set()
+    assert progress.records_finished.is_set()
     assert not progress.has_records_in_process(A)
     assert progress.uncommitted_offsets([A, B], handed=False) == {A: 10, B: 0}
 
@@ -73,11 +73,11 @@ async def test_of_an_iteration_the_record_taken_last_is_in_hand(
     source.positions[A] = 20
     progress.on_records_returned(A)
     source.iterated[A] = 14
-    assert progress.done_offset(A) == 14
+    assert progress.processed_offset(A) == 14
     progress.on_iteration_ended(A, 15)
     source.iterated.clear()
     source.positions[A] = 16
-    assert (progress.done_offset(A), progress.returned_offset(A)) == (15, 16)
+    assert (progress.processed_offset(A), progress.returned_offset(A)) == (15, 16)
 
 
 async def test_a_commit_that_nobody_waits_for_is_sent_once(
@@ -104,12 +104,12 @@ async def test_what_is_lost_is_forgotten_but_for_having_been_taken(
     progress.on_records_returned(A)
     progress.drop_partition(A)
     progress.drop_partition(B)
-    assert (progress.done_offset(A), progress.returned_offset(A)) == (None, None)
-    assert progress.lost_in_process == [A]
+    assert (progress.processed_offset(A), progress.returned_offset(A)) == (None, None)
+    assert progress.partitions_lost_while_processing == [A]
     assert progress.was_read_before_loss(A)
     assert not progress.was_read_before_loss(B)
     progress.on_read_requested()
-    assert progress.lost_in_process == []
+    assert progress.partitions_lost_while_processing == []
     progress.start_partition(A, 5, 5)
     assert progress.was_read_before_loss(A)
     progress.on_seek(A)
@@ -132,12 +132,12 @@ async def test_the_end_counts_what_is_in_hand_unless_another_task_works_on_it(
         await asyncio.sleep(3_600)
 
     await asyncio.create_task(take())
-    progress.mark_done_on_close()
-    assert progress.done_offset(A) == 10
+    progress.mark_processed_on_close()
+    assert progress.processed_offset(A) == 10
     working = asyncio.create_task(take_and_work())
     await asyncio.sleep(0)
-    progress.mark_done_on_close()
-    assert progress.done_offset(A) == 10
+    progress.mark_processed_on_close()
+    assert progress.processed_offset(A) == 10
     working.cancel()
     await asyncio.wait([working])
 
@@ -202,5 +202,5 @@ async def test_a_refused_commit_leaves_things_as_they_were(
     sent = progress.on_commit_sent(A, 10, by_application=True)
     assert progress.unsent_offsets([A]) == {}
     progress.on_commit_ended(A, sent, stored=False)
-    assert (progress.done_offset(A), progress.has_records_in_process(A)) == (5, True)
+    assert (progress.processed_offset(A), progress.has_records_in_process(A)) == (5, True)
     assert progress.unsent_offsets([A]) == {A: 5}

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from streamlog.client import Admin
-from streamlog.client.arguments import checked_settings, checked_texts
+from streamlog.client.arguments import checked_settings, checked_string_list
 from tests.support.fakes.fake_nodes import FakeCluster
 
 
@@ -71,4 +71,4 @@ def test_settings_may_be_numbers() -> None:
         == {"retention.ms": "5", "a": "true", "b": "7d"}
     )
     assert checked_settings(None) == {}
-    assert checked_texts("unset", "retention.ms") == ["retention.ms"]
+    assert checked_string_list("unset", "retention.ms") == ["retention.ms"]

@@ -9,7 +9,7 @@ import pytest
 
 from streamlog.client import ClientError, ConnectionLost, Recovery, RecoveryMember, RecoveryNode
 from streamlog.client.operate import survivors
-from streamlog.client.operate.survivors import Survivor, SurvivorComparison, find_survivors
+from streamlog.client.operate.survivors import SurvivingReplica, SurvivorComparison, find_survivors
 
 
 def plan(
@@ -36,18 +36,23 @@ def refused(message: str, **metadata: str) -> ClientError:
     return ClientError(message, reason="RECOVERY_REFUSED", metadata=metadata)
 
 
-TAIL = Survivor(3, "n3:1", 5, 100)
+TAIL = SurvivingReplica(3, "n3:1", 5, 100)
 """A former leader with a long tail that was never committed."""
-NEWER = Survivor(4, "n4:1", 6, 90)
+NEWER = SurvivingReplica(4, "n4:1", 6, 90)
 
 
 def test_the_last_term_goes_before_the_end() -> None:
     """The best first; of equals the chosen one."""
-    longer = Survivor(5, "n5:1", 6, 91)
-    equal = Survivor(6, "n6:1", 5, 100)
-    assert SurvivorComparison(TAIL, (NEWER, equal, longer)).ranked() == [longer, NEWER, TAIL, equal]
-    assert SurvivorComparison(longer, (TAIL, NEWER, equal)).objections() == []
-    assert SurvivorComparison(TAIL, (equal,)).objections() == []
+    longer = SurvivingReplica(5, "n5:1", 6, 91)
+    equal = SurvivingReplica(6, "n6:1", 5, 100)
+    assert SurvivorComparison(TAIL, (NEWER, equal, longer)).replicas_best_first() == [
+        longer,
+        NEWER,
+        TAIL,
+        equal,
+    ]
+    assert SurvivorComparison(longer, (TAIL, NEWER, equal)).replicas_unsafe_to_discard() == []
+    assert SurvivorComparison(TAIL, (equal,)).replicas_unsafe_to_discard() == []
 
 
 @pytest.mark.parametrize(
@@ -58,14 +63,16 @@ def test_the_last_term_goes_before_the_end() -> None:
         (replace(TAIL, node_id=4, end_term=0), "version"),
     ],
 )
-def test_what_can_not_be_said_to_be_worse_is_objected_to(other: Survivor, words: str) -> None:
+def test_what_can_not_be_said_to_be_worse_is_objected_to(
+    other: SurvivingReplica, words: str
+) -> None:
     """A better one, a node that hears of a majority, or one of an older version; unless it is passed
     over by name."""
     left = SurvivorComparison(TAIL, (other,))
-    ((better, objection),) = left.objections()
+    ((better, objection),) = left.replicas_unsafe_to_discard()
     assert better == other
     assert words in objection
-    assert left.objections({4}) == []
+    assert left.replicas_unsafe_to_discard({4}) == []
 
 
 async def test_every_known_node_is_asked(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -92,6 +99,6 @@ async def test_every_known_node_is_asked(monkeypatch: pytest.MonkeyPatch) -> Non
     planned = plan(3, 5, 100, 1, 2, 4, 5, 6, 7, 8, lost=(1, 2, 6))
     found = await find_survivors(planned, "n3:1", ask)
     assert found.chosen == TAIL
-    assert found.others == (NEWER, Survivor(7, "n7:1", 5, 70, "a majority is alive"))
+    assert found.others == (NEWER, SurvivingReplica(7, "n7:1", 5, 70, "a majority is alive"))
     assert found.unusable_nodes == ((6, "its log is damaged"),)
     assert found.silent_node_ids == (1, 2, 8)

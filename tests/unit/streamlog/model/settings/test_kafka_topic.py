@@ -3,7 +3,10 @@
 import pytest
 
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.model.settings.kafka_topic import from_kafka, to_kafka
+from streamlog.model.settings.kafka_topic import (
+    config_to_kafka_settings,
+    overrides_from_kafka_settings,
+)
 from streamlog.model.settings.topic import TopicConfig
 
 
@@ -25,9 +28,14 @@ from streamlog.model.settings.topic import TopicConfig
     ],
 )
 def test_what_is_accepted_is_described_so_that_it_can_be_given_again(given, stored):
-    assert from_kafka(dict([given.split("=")]), 3) == stored
+    assert overrides_from_kafka_settings(dict([given.split("=")]), 3) == stored
     config = TopicConfig.from_overrides(stored)
-    assert TopicConfig.from_overrides(from_kafka(to_kafka(config, 3), 3)) == config
+    assert (
+        TopicConfig.from_overrides(
+            overrides_from_kafka_settings(config_to_kafka_settings(config, 3), 3)
+        )
+        == config
+    )
 
 
 @pytest.mark.parametrize(
@@ -49,5 +57,5 @@ def test_what_is_accepted_is_described_so_that_it_can_be_given_again(given, stor
 )
 def test_a_refusal_has_kafkas_name(name, value, hint):
     with pytest.raises(StreamlogError, match=f"{name}.*{hint}") as refusal:
-        from_kafka({name: value}, 3)
+        overrides_from_kafka_settings({name: value}, 3)
     assert refusal.value.reason is Reason.INVALID_CONFIG

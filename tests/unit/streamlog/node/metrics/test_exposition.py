@@ -19,9 +19,9 @@ def test_what_is_sampled_is_read_back() -> None:
     for value in (0.5, 1.0, 7.0, 1_000.0):
         histogram.add(value)
     samples = MetricSamples()
-    samples.add_number("streamlog_produce_records_total", 12, "orders")
-    samples.add_number("streamlog_produce_records_total", 3, 'a"b\\c')
-    samples.add_number("streamlog_disk_free_bytes", 2**50 + 1)
+    samples.add_counter_or_gauge("streamlog_produce_records_total", 12, "orders")
+    samples.add_counter_or_gauge("streamlog_produce_records_total", 3, 'a"b\\c')
+    samples.add_counter_or_gauge("streamlog_disk_free_bytes", 2**50 + 1)
     samples.add_histogram_ms("streamlog_fsync_seconds", histogram, "journal")
     samples.add_summary("streamlog_node_call_seconds", 4, 6_000.0, "AdminService/CreateTopic")
     read = {
@@ -60,8 +60,8 @@ def test_every_metric_is_explained_even_without_a_value() -> None:
 def test_two_nodes_of_one_process_are_not_mixed() -> None:
     """Each scrape has a registry of its own; other collectors come behind."""
     first, second = MetricSamples(), MetricSamples()
-    first.add_number("streamlog_cluster_topics", 1)
-    second.add_number("streamlog_cluster_topics", 2)
+    first.add_counter_or_gauge("streamlog_cluster_topics", 1)
+    second.add_counter_or_gauge("streamlog_cluster_topics", 2)
     registry = CollectorRegistry()
     gauge = Gauge("of_the_process", "It is there.", registry=registry)
     gauge.set(7)
@@ -84,4 +84,4 @@ def test_samples_are_of_the_catalog(name: str, labels: tuple[str, ...]) -> None:
     """Another name, other labels or another kind is a defect, and is not written down wrongly."""
     assert name not in METRICS or METRICS[name].kind in MetricKind
     with pytest.raises(InvariantViolation, match="of the catalog"):
-        MetricSamples().add_number(name, 1, *labels)
+        MetricSamples().add_counter_or_gauge(name, 1, *labels)

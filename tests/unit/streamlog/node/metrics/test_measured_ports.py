@@ -16,7 +16,7 @@ from replication.ports import CallFailed, DiskFile, IncomingCall, ServerStream, 
 from streamlog.model import status_details
 from streamlog.model.errors import Reason
 from streamlog.model.histogram import Histogram
-from streamlog.node.calls import CallCounters, CallGate
+from streamlog.node.calls import CallCounters, CallMeterAndLimiter
 from streamlog.node.metrics.measured_disk import DiskCounters, MeasuredDisk
 from streamlog.node.operations import LOOP_LAG_INTERVAL_MS, measure_loop_lag
 from tests.support.fakes.calls import CALL
@@ -155,7 +155,7 @@ def test_calls_are_counted_by_method() -> None:
     async def break_(_: ServerStream) -> None:
         raise ZeroDivisionError
 
-    service = CallGate(world.clock, counters, 1 << 20).wrap_service(
+    service = CallMeterAndLimiter(world.clock, counters, 1 << 20).wrap_service(
         Service(
             "streamlog.v1.LogService",
             {"Answer": answer, "Refuse": refuse},

@@ -20,7 +20,11 @@ from replication.types import (
 )
 from streamlog.cluster.membership_steps import LAG_OFFSETS_MAX
 from streamlog.node.metrics import survey as module
-from streamlog.node.metrics.survey import LAGGING_PARTITIONS_SHOWN_MAX, ReplicaSurvey, most_lagging
+from streamlog.node.metrics.survey import (
+    LAGGING_PARTITIONS_SHOWN_MAX,
+    ReplicaSurvey,
+    most_lagging_partitions,
+)
 
 KEY = (7, 2)
 LIVE = frozenset(NodeId(number) for number in (1, 2, 3))
@@ -142,7 +146,7 @@ def test_a_replica_far_behind_is_a_worry() -> None:
 def test_only_the_worst_are_named() -> None:
     """Series by partition stay few, however many partitions lag."""
     lags = {(topic, number): topic * number for topic in range(20) for number in range(20)}
-    named = most_lagging(lags)
+    named = most_lagging_partitions(lags)
     assert len(named) == LAGGING_PARTITIONS_SHOWN_MAX
     assert [lag for _, lag in named] == sorted(lags.values(), reverse=True)[
         :LAGGING_PARTITIONS_SHOWN_MAX

@@ -12,7 +12,7 @@ from jepsen_like.sim.numbering import new_topics_with
 from streamlog.client import ClientError
 from streamlog.cluster.metadata.checks import apply_override_changes
 from streamlog.model.errors import StreamlogError
-from streamlog.model.settings.kafka_topic import declaration_overrides, to_kafka
+from streamlog.model.settings.kafka_topic import config_to_kafka_settings, kafka_prefixed_overrides
 from streamlog.partitions.tiering import change, garbage
 from streamlog.protocols.kafka.messages import list_offsets
 from streamlog.storage.tier.cache import RemoteCache
@@ -227,13 +227,13 @@ def test_a_lookup_among_thousands_of_objects_takes_few_requests(make_world, monk
 
 def test_a_cluster_without_a_store_refuses_the_setting(make_world):
     world = make_world(1, kind=DoctorWorld)
-    for config in (TIERED, declaration_overrides(TIERED)):
+    for config in (TIERED, kafka_prefixed_overrides(TIERED)):
         with pytest.raises(ClientError, match=r"set remote\.storage\.location on every node"):
             world.complete(world.admin.create_topic("new", config=config))
     assert [each.name for each in world.complete(world.admin.list_topics())] == [TOPIC]
 
 
-@pytest.mark.parametrize("written", [dict, declaration_overrides])
+@pytest.mark.parametrize("written", [dict, kafka_prefixed_overrides])
 @pytest.mark.parametrize(
     ("more", "version", "why"),
     [
@@ -249,6 +249,6 @@ def test_the_setting_is_refused_where_it_cannot_work(written, more, version, why
 def test_kafkas_clients_set_and_see_the_settings():
     wanted = TIERED | {"local.retention.ms": "-2", "local.retention.bytes": "5"}
     del wanted["segment.bytes"]
-    _, config = apply_override_changes((), declaration_overrides(wanted), (), 13)
+    _, config = apply_override_changes((), kafka_prefixed_overrides(wanted), (), 13)
     assert (config.local_retention_ms, config.local_retention_bytes) == (-1, 5)
-    assert wanted.items() <= to_kafka(config, 3).items()
+    assert wanted.items() <= config_to_kafka_settings(config, 3).items()

@@ -96,7 +96,7 @@ def test_a_payload_of_the_wrong_length_is_refused():
 
 
 def test_a_long_reply_text_is_cut_between_characters():
-    _, text, *ids = AmqpError(AmqpReplyCode.NOT_FOUND, "é" * 200).close_arguments(
+    _, text, *ids = AmqpError(AmqpReplyCode.NOT_FOUND, "é" * 200).to_close_arguments(
         METHODS["queue.bind"].id
     )
     assert (len(text.encode()), ids) == (254, [50, 20])

@@ -13,7 +13,7 @@ from streamlog.access.ports import JwtClaims, KeysUnavailable
 from streamlog.model.access import scram
 from streamlog.model.access.entries import Quota, User
 from streamlog.model.settings.address import KAFKA_TLS
-from streamlog.node.calls import CallGate
+from streamlog.node.calls import CallMeterAndLimiter
 from streamlog.protocols.kafka import connection, service
 from streamlog.protocols.kafka.api import CloseConnection, DeferredResponse, KafkaApi
 from streamlog.protocols.kafka.errors import ErrorCode, kafka_error_code
@@ -320,7 +320,9 @@ def test_an_api_without_a_rule_is_a_defect(make, monkeypatch):
     world = make(KafkaWorld)
     monkeypatch.setattr(service, "KAFKA_RULES", {})
     with pytest.raises(Exception, match="an API has no rule"):
-        world.complete(world.node(1).life.node._serve_kafka([], world.parts(1), CallGate))
+        world.complete(
+            world.node(1).life.node._serve_kafka([], world.parts(1), CallMeterAndLimiter)
+        )
 
 
 def test_optional_logins(make, begun):

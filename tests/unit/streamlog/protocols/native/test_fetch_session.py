@@ -26,7 +26,7 @@ from replication.types import (
     ReplicaId,
 )
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.model.record_set import draft_of_values
+from streamlog.model.record_set import batch_draft_from_values
 from streamlog.partitions.conversion import BatchConverter
 from streamlog.partitions.counters import TrafficCounters
 from streamlog.partitions.partition import LocalPartition, StoredBatchRun
@@ -68,7 +68,7 @@ class Leader(CallerBoundService):
     def append(self, number: int, *values: bytes) -> None:
         group = self.groups[number]
         group.propose(
-            draft_of_values(
+            batch_draft_from_values(
                 values, topic_id=TOPIC, partition=number, timestamp_ms=1, compressor=None
             )
         )
@@ -340,7 +340,9 @@ async def test_nothing_uncommitted_leaves() -> None:
     leader = Leader(1)
     leader.append(0, b"a")
     leader.groups[0].propose(
-        draft_of_values([b"b"], topic_id=TOPIC, partition=0, timestamp_ms=1, compressor=None)
+        batch_draft_from_values(
+            [b"b"], topic_id=TOPIC, partition=0, timestamp_ms=1, compressor=None
+        )
     )
     async with session(leader) as client:
         client.ask(wanted(0))

@@ -9,7 +9,7 @@ import pytest
 from consumer_groups.types import GroupName
 from jepsen_like.sim.ports.scheduler import silence
 from streamlog.client import TopicUnknown
-from streamlog.groups.watch import GroupTotals
+from streamlog.groups.watch import GroupSizeAndLag
 from streamlog.protocols.native.admin import metric_history, queue_samples
 from streamlog.protocols.native.admin.metric_history import (
     STEP_MS,
@@ -149,7 +149,7 @@ class Alone(MetricHistory):
 
     def step(self, records_by_topic):
         for topic_id, records in records_by_topic.items():
-            self.current_traffic_row(topic_id)[0] += records
+            self.current_traffic_counters(topic_id)[0] += records
         self.now_ms += STEP_MS
 
     async def first(self, **request):
@@ -162,7 +162,7 @@ async def test_an_hour_is_kept():
     for number in range(1_000):
         history.step({1: number * 10})
     assert await history.first(topic="1") == list(range(1_000 - STEPS_MAX, 1_000))
-    assert len(history._traffic) == STEPS_MAX
+    assert len(history._traffic_history) == STEPS_MAX
     history.now_ms += (STEPS_MAX - 1) * STEP_MS
     assert await history.first() == [999] + [0] * (STEPS_MAX - 1)
 
@@ -197,6 +197,6 @@ async def test_times_that_come_again_after_the_clock_was_set_back_have_the_new_v
 
 async def test_a_lag_that_nobody_looks_at_any_more_ends():
     history = Alone()
-    history.record_group_lags([GroupTotals(GroupName("g"), 1, 7, 0)], STEP_MS)
+    history.record_group_lags([GroupSizeAndLag(GroupName("g"), 1, 7, 0)], STEP_MS)
     history.now_ms += 100 * STEP_MS
     assert await history.first(group="g") == [7] * 4

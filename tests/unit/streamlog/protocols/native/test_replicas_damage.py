@@ -108,7 +108,7 @@ def test_open_damage_is_told_with_its_partitions() -> None:
     assert answer.damaged_range_count == 4
     of_topic = node.describe("rides")
     assert (named(of_topic), of_topic.damaged_range_count) == (ours, 2)
-    node.damage.close_report(GroupId(7), Position(10), repaired=True)
+    node.damage.clear_damage(GroupId(7), Position(10), repaired=True)
     assert named(node.describe("rides")) == ours[1:]
 
 

@@ -10,7 +10,7 @@ import pytest
 
 from replication.errors import LogCorrupt, StorageFailed
 from replication.types import GroupId
-from streamlog.storage.group.group_files import REPAIR_TIMEOUT_S, GroupFiles, LogHost
+from streamlog.storage.group.group_files import REPAIR_TIMEOUT_S, LogHost, SegmentFileWorker
 from streamlog.storage.group.write_queue import WriteQueue
 from streamlog.storage.segments.segment_log import SegmentLog
 from tests.support.simulated.store_harness import run
@@ -49,7 +49,7 @@ class World:
         self.ran: list[str] = []
         self.tasks: list[asyncio.Task[None]] = []
         queue = cast("WriteQueue", NoDirectAppends())
-        self.files = GroupFiles(GROUP, queue, cast("LogHost", self), write_bytes=1)
+        self.files = SegmentFileWorker(GROUP, queue, cast("LogHost", self), write_bytes=1)
         self.files.segments = cast("SegmentLog", self.segments)
 
     def spawn(self, work: Coroutine[None, None, None], name: str) -> None:

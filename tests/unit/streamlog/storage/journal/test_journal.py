@@ -288,7 +288,9 @@ def test_corruption_of_a_durable_flush_is_never_taken_for_the_end(seed: int) -> 
             await life.drain()
             lsn_of[b"".join(life.durable[-1:])] = frame.lsn
         await journal.stop()
-        path = journal_file.path_of(rng.choice(await journal_file.list_sequences(life.disk)))
+        path = journal_file.journal_file_path(
+            rng.choice(await journal_file.list_sequences(life.disk))
+        )
         data = life.disk.content(path)
         used = [i for i in range(BLOCK_BYTES, len(data)) if data[i]]
         if not used:
@@ -320,7 +322,7 @@ def test_missing_file_in_the_middle_is_a_gap() -> None:
         life, journal = await over_several_files()
         await journal.stop()
         sequences = await journal_file.list_sequences(life.disk)
-        await life.disk.remove(journal_file.path_of(sequences[2]))
+        await life.disk.remove(journal_file.journal_file_path(sequences[2]))
         found, gaps = await scan(life.disk)
         assert len(gaps) == 1
         assert 0 < len(found) < 30
@@ -337,8 +339,8 @@ def test_the_file_in_use_is_missed_by_the_spare_one_behind_it() -> None:
         disk = life.disk.process_killed()
         *_, in_use, _spare = await journal_file.list_sequences(disk)
         assert await unread_damage(disk) is None
-        await disk.remove(journal_file.path_of(in_use))
-        assert await unread_damage(disk) == f"{journal_file.path_of(in_use)} is missing"
+        await disk.remove(journal_file.journal_file_path(in_use))
+        assert await unread_damage(disk) == f"{journal_file.journal_file_path(in_use)} is missing"
 
     run(work())
 

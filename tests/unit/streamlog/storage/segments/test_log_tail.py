@@ -3,7 +3,12 @@
 from __future__ import annotations
 
 from streamlog.storage.segments.log_state import StateUndo
-from streamlog.storage.segments.log_tail import TAIL_FRAMES_MAX, LogTail, TailFrame, TailMemory
+from streamlog.storage.segments.log_tail import (
+    TAIL_FRAMES_MAX,
+    LogTail,
+    TailFrame,
+    TailMemoryBudget,
+)
 
 FRAME_BYTES = 10_000
 LIMIT_BYTES = 30 * FRAME_BYTES
@@ -16,7 +21,7 @@ def frame(number: int, undo: StateUndo) -> TailFrame:
 def test_what_left_the_budget_is_freed_at_once() -> None:
     """Over several tails, each with fewer frames than it takes to tidy its list, the bytes that
     frames still hold stay within the budget (250 frames of each were kept once)."""
-    memory = TailMemory(LIMIT_BYTES)
+    memory = TailMemoryBudget(LIMIT_BYTES)
     tails = [LogTail(memory) for _ in range(4)]
     undo = StateUndo(data_end=0, producer=None)
     made: list[TailFrame] = []
@@ -33,7 +38,7 @@ def test_what_left_the_budget_is_freed_at_once() -> None:
 
 def test_a_tail_keeps_no_object_of_the_frames_that_have_left_it() -> None:
     """A node has thousands of tails, and the budget does not count such objects."""
-    tail = LogTail(TailMemory(0))
+    tail = LogTail(TailMemoryBudget(0))
     for number in range(100):
         tail.push(frame(number, StateUndo(data_end=0, producer=None)))
         tail.mark_written(tail.next_frames_to_write(1 << 40, 1 << 20, 16))
@@ -42,7 +47,7 @@ def test_a_tail_keeps_no_object_of_the_frames_that_have_left_it() -> None:
 
 def test_the_frames_of_deleted_logs_do_not_pile_up() -> None:
     """They leave the budget, so its limit on bytes would never evict them."""
-    memory = TailMemory()
+    memory = TailMemoryBudget()
     tail = LogTail(memory)
     for number in range(TAIL_FRAMES_MAX + 10):
         tail.push(made := frame(number, StateUndo(data_end=0, producer=None)))
@@ -53,7 +58,7 @@ def test_the_frames_of_deleted_logs_do_not_pile_up() -> None:
 
 
 def test_a_tail_with_a_limit_of_its_own_does_not_displace_the_others() -> None:
-    memory, undo = TailMemory(LIMIT_BYTES), StateUndo(data_end=0, producer=None)
+    memory, undo = TailMemoryBudget(LIMIT_BYTES), StateUndo(data_end=0, producer=None)
     other, limited = LogTail(memory), LogTail(memory)
     other.push(frame(0, undo))
     other.mark_written(other.next_frames_to_write(1 << 40, 1 << 20, 16))

@@ -85,7 +85,7 @@ async def replace(store: NodeStore, disk: SimDisk) -> None:
 
 async def lose(store: NodeStore, disk: SimDisk) -> None:
     """The files of a log that is in use."""
-    await store.segment_logs.resources.files.forget_directory("groups")
+    await store.segment_logs.resources.files.evict_directory("groups")
     for path in disk.files():
         if path.startswith("groups/"):
             await disk.remove(path)

@@ -11,7 +11,7 @@ from streamlog.storage.segments.retention import (
     RetentionPolicy,
     SegmentExtent,
     first_retained_offset,
-    is_active_segment_stale,
+    is_active_segment_due_to_roll,
 )
 from streamlog.storage.segments.segment_index import NO_TIMESTAMP
 
@@ -99,6 +99,8 @@ def test_a_segment_that_nobody_writes_to_is_closed(
     """So that the last records of a quiet topic go too."""
     segment = SegmentExtent(10, 100, stamp, NOW - 2_000)
     assert (
-        is_active_segment_stale(segment, RetentionPolicy(age_ms, UNLIMITED), segment_age_ms, NOW)
+        is_active_segment_due_to_roll(
+            segment, RetentionPolicy(age_ms, UNLIMITED), segment_age_ms, NOW
+        )
         is stale
     )

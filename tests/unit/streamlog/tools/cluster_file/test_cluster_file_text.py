@@ -12,7 +12,7 @@ from streamlog.files.small_files import decode_text
 from streamlog.tools.cluster_file.layout import ClusterLayout, QueueLayout, redacted_label
 from streamlog.tools.cluster_file.parsing import parse_layout
 from streamlog.tools.cluster_file.writing import json_text, yaml_text
-from streamlog.tools.cluster_file.yaml_values import InvalidFile
+from streamlog.tools.cluster_file.yaml_values import InvalidClusterFile
 
 TOPIC, QUEUE = "topics:\n  a:\n    ", "queues:\n  a:\n    "
 ACL = "acls:\n- principal: ann\n  "
@@ -57,7 +57,7 @@ MISTAKES = {
 
 @pytest.mark.parametrize("words", MISTAKES)
 def test_a_mistake_is_named(words):
-    with pytest.raises(InvalidFile, match=re.escape(words)):
+    with pytest.raises(InvalidClusterFile, match=re.escape(words)):
         parse_layout(MISTAKES[words])
 
 

@@ -5,8 +5,8 @@ import asyncio
 import pytest
 
 from streamlog.tools.console.fairness import ConcurrencyLimit, FairLimiter, Requester, TooBusy
-from streamlog.tools.console.sessions import STORED_VALUES_MAX, LinkedValueStore
-from streamlog.tools.console.surveys import SURVEYS_MAX, SurveyCache
+from streamlog.tools.console.sessions import STORED_VALUES_MAX, UrlValueStore
+from streamlog.tools.console.surveys import SURVEYS_MAX, BackgroundQueryCache
 
 MODEST = Requester("10.0.0.1", "modest")
 GREEDY = {
@@ -46,7 +46,7 @@ async def test_a_flood_waits_or_is_refused_while_others_get_their_turn(greedy):
 
 
 def test_a_flood_of_cursors_leaves_those_of_others(greedy):
-    kept = LinkedValueStore[int]()
+    kept = UrlValueStore[int]()
     name = kept.put(-1, MODEST)
     names = [kept.put(number, greedy(number)) for number in range(3 * STORED_VALUES_MAX)]
     assert kept.get(name) == -1
@@ -54,7 +54,7 @@ def test_a_flood_of_cursors_leaves_those_of_others(greedy):
 
 
 async def test_neither_a_flood_of_surveys_nor_a_change_cancels_the_survey_of_another(greedy):
-    surveys = SurveyCache()
+    surveys = BackgroundQueryCache()
     own, shared = surveys.of("own", MODEST), surveys.of("shared", greedy(0))
     surveys.of("shared", MODEST)
     surveys.invalidate(greedy(0))

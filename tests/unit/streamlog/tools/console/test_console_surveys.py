@@ -9,12 +9,12 @@ import pytest
 
 from streamlog.client import ClientError
 from streamlog.tools.console import surveys
-from streamlog.tools.console.sessions import STORED_VALUES_MAX, LinkedValueStore
+from streamlog.tools.console.sessions import STORED_VALUES_MAX, UrlValueStore
 from streamlog.tools.console.surveys import (
     RESULT_AGE_S_MAX,
     SURVEYS_MAX,
-    ConsoleSurvey,
-    SurveyCache,
+    BackgroundQuery,
+    BackgroundQueryCache,
 )
 
 
@@ -27,7 +27,7 @@ def clock(monkeypatch):
 
 
 async def test_a_slow_survey_rests_and_its_last_answer_is_shown_meanwhile(clock):
-    survey, asked = ConsoleSurvey[int](), []
+    survey, asked = BackgroundQuery[int](), []
 
     async def ask():
         asked.append(clock.now_s)
@@ -50,7 +50,7 @@ async def test_a_slow_survey_rests_and_its_last_answer_is_shown_meanwhile(clock)
 
 
 async def test_a_refusal_replaces_the_answer_and_a_defect_is_raised(clock):
-    survey, outcomes = ConsoleSurvey[str](), iter([None, ClientError("no"), KeyError("defect")])
+    survey, outcomes = BackgroundQuery[str](), iter([None, ClientError("no"), KeyError("defect")])
 
     async def ask():
         if error := next(outcomes):
@@ -67,7 +67,7 @@ async def test_a_refusal_replaces_the_answer_and_a_defect_is_raised(clock):
 
 
 async def test_surveys_beyond_the_limit_are_ended():
-    kept, before = SurveyCache(), len(asyncio.all_tasks())
+    kept, before = BackgroundQueryCache(), len(asyncio.all_tasks())
     for key in range(3 * SURVEYS_MAX):
         await kept.of(key).refresh_if_due(asyncio.Event().wait, 0)
     await asyncio.sleep(0)
@@ -77,6 +77,6 @@ async def test_surveys_beyond_the_limit_are_ended():
 
 
 def test_the_oldest_cursor_is_forgotten():
-    kept = LinkedValueStore[int]()
+    kept = UrlValueStore[int]()
     names = [kept.put(number) for number in range(STORED_VALUES_MAX + 1)]
     assert [kept.get(name) for name in names] == [None, *range(1, STORED_VALUES_MAX + 1)]

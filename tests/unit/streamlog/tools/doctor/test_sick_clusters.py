@@ -14,7 +14,7 @@ from streamlog.cluster import membership_rules
 from streamlog.model.cluster_version import VERSION_WITH_ACLS, VERSION_WITH_COMPACTION
 from streamlog.model.node_security import NodeSecurity
 from streamlog.tools.doctor import Severity
-from streamlog.tools.doctor.protection import ClusterProtection
+from streamlog.tools.doctor.protection import ClusterSecurityState
 from streamlog.tools.doctor.stalls import UNKNOWN_CAUSE_TEXT
 from streamlog.tools.doctor.survey import TOTAL_TIMEOUT_MS
 from tests.support.cluster_versions import release_with
@@ -228,7 +228,7 @@ def test_the_cluster_version_was_not_raised(cluster_of, monkeypatch):
     def next_step():
         """What `cluster_open` advises. Simulated nodes do not report their security."""
         version = world.complete(world.admin.describe_cluster()).cluster_version
-        return ClusterProtection(
+        return ClusterSecurityState(
             version, {1: NodeSecurity("off", "off", {"clients": "grpc"})}
         ).next_step
 

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from streamlog.tools.record_formats import json_objects
 from streamlog.tools.record_formats.json_input import JsonInput
 from streamlog.tools.record_formats.parser import ParsedRecord
-from streamlog.tools.record_formats.record_fields import RecordFields
+from streamlog.tools.record_formats.record_fields import KeyAndTimestampFields
 from tests.support.loaded_input import load
 
 READING = '{"sensor": "s1", "value": 21.50}'
@@ -118,7 +118,7 @@ def test_a_bad_object_is_named_with_its_line(content, stored, words, block_bytes
 
 @pytest.mark.long
 def test_an_array_on_one_line_is_read_in_bounded_memory():
-    reader = JsonInput(RecordFields(), print)
+    reader = JsonInput(KeyAndTimestampFields(), print)
     block = b'{"a": "%s"},' % (b"x" * 1_000) * 50
     count = len(reader.feed(b"[" + block))
     tracemalloc.start()

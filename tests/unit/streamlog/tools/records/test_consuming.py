@@ -14,7 +14,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from streamlog.cli.records.positions import parse_range
+from streamlog.cli.records.positions import parse_position_range
 from streamlog.client import (
     ConsumerRecord,
     OffsetAtTime,
@@ -124,7 +124,7 @@ async def consume(
     )
     reading = RangeConsumeRun(fake, fake, [PartitionSelection("t", partitions)])
     counter: Any = nullcontext(fake)
-    await reading.assign_range(parse_range("--from", place), lambda: counter)
+    await reading.assign_range(parse_position_range("--from", place), lambda: counter)
     assert await reading.copy_to(sink, count) == len(written)
     return [(record.partition, record.offset) for record in written]
 

@@ -13,9 +13,9 @@ def test_failures() -> None:
     sent.callback_for_line(3)(RecordMetadata("t", 0, 1, 5), None)
     assert sent.failed_count == 0
     sent.callback_for_line(9)(None, RecordRejected("too large"))
-    assert (sent.first_failed_line, sent.only_rejections, stops) == (9, True, [])
+    assert (sent.first_failed_line, sent.has_only_record_rejections, stops) == (9, True, [])
     sent.callback_for_line(8)(None, DeliveryTimedOut("late"))
     sent.callback_for_line(12)(None, DeliveryTimedOut("later"))
     assert (sent.failed_count, sent.first_failed_line, str(sent.first_error)) == (3, 8, "late")
-    assert (sent.only_rejections, stops) == (False, [True])
+    assert (sent.has_only_record_rejections, stops) == (False, [True])
     assert seen == [3, 9, 8, 12]

@@ -13,13 +13,13 @@ from unittest.mock import AsyncMock
 import pytest
 
 from streamlog.cli.output import print_note
-from streamlog.cli.records.printer import StandardOutputSink, raw_printer
+from streamlog.cli.records.printer import StandardOutputSink, format_raw_value
 from streamlog.client import ClientError, Consumer, ConsumerRecord, TopicPartition
 from streamlog.tools.records import group_consuming
 from streamlog.tools.records.group_consuming import GroupConsumeRun
 
 PAIR, OTHER = TopicPartition("t", 0), TopicPartition("t", 1)
-SINK = StandardOutputSink(raw_printer)
+SINK = StandardOutputSink(format_raw_value)
 
 
 @dataclass

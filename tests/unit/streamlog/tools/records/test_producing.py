@@ -17,7 +17,7 @@ from streamlog.tools.records import producing
 async def test_lines_without_a_record_are_not_counted_as_stored(monkeypatch):
     """The partition of line 5 fails. Of the lines after it, only line 7 has a record."""
     monkeypatch.setattr(producing, "gc", SimpleNamespace(freeze=int, set_threshold=max))
-    splitter, parse = InputOptions(template="csv").build_reader(0, None, print)
+    splitter, parse = InputOptions(template="csv").build_splitter_and_parser(0, None, print)
 
     async def source():
         yield splitter.feed(b'a,b\n1,"x\ny"\n\n2,lost\n\n3,z\n')

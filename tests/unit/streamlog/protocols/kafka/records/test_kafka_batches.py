@@ -20,7 +20,7 @@ from streamlog.model.settings.topic import TopicConfig
 from streamlog.partitions import conversion
 from streamlog.partitions.conversion import BatchConverter, convert
 from streamlog.partitions.kafka_validation import validate_kafka_batch
-from streamlog.protocols.kafka.records.batches import kafka_header, parse_produced_batch
+from streamlog.protocols.kafka.records.batches import build_kafka_batch_header, parse_produced_batch
 from streamlog.storage.validation import BatchValidator
 from streamlog.v1.batch_pb2 import BatchSet
 from streamlog.v1.record_pb2 import Record, RecordSet
@@ -71,7 +71,7 @@ def parts_of(frame):
 
 
 def served(frame):
-    return kafka_header(*parts_of(frame)) + parts_of(frame)[1]
+    return build_kafka_batch_header(*parts_of(frame)) + parts_of(frame)[1]
 
 
 def read_natively(frames):

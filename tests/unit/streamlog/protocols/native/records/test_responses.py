@@ -13,8 +13,8 @@ from streamlog.client.consume.consumer import StoredBatch
 from streamlog.model.batch import BatchDraft
 from streamlog.model.errors import StreamlogError
 from streamlog.model.record_set import (
+    batch_draft_from_values,
     decode_payload,
-    draft_of_values,
     new_compressor,
     new_decompressor,
 )
@@ -53,7 +53,7 @@ class Stream:
 
 def batch(*sizes: int) -> RecordBatch:
     """Stored at BASE, with values of these sizes."""
-    draft: BatchDraft = draft_of_values(
+    draft: BatchDraft = batch_draft_from_values(
         [bytes(size) for size in sizes],
         topic_id=1,
         partition=3,

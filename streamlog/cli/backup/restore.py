@@ -261,7 +261,7 @@ def _print_restore_summary(
         f" {format_utc_time(manifest.taken_at_ms)}: {listed or 'nothing that the cluster lacks'}"
     )
     if dry_run:
-        text += "; that includes any records of erased keys, which are left out"
+        text += "; if keys were erased, the restore skips their records, so it stores fewer"
     elif erased:
         text += f"; left out {format_count(erased, 'record', grouped=True)} of erased keys"
     content = {

@@ -317,9 +317,10 @@ class LogInstaller(Protocol):
         ...
 
     async def write(self, frames: bytes) -> None:
-        """Validate and store the next whole frames of the Raft log, which must begin at `end`.
+        """Validate and store the next complete frames of the Raft log, which must begin at `self.end`.
 
-        Raises LogCorrupt if the frames are invalid, or if the sender's history has not fully arrived.
+        Raises LogCorrupt if the frames are invalid, or if `write_history` has not received all of the
+        sender's cleaned records yet.
         """
         ...
 

@@ -126,7 +126,10 @@ class NewConnectionNotifier:
             self._subscriber_callbacks.remove(wake)
 
     def notify_subscribers(self) -> None:
-        """Set the event of every subscriber. The thread that reads gRPC's log calls this."""
+        """Wake every subscriber, because gRPC has accepted a connection.
+
+        The thread that reads gRPC's log calls this.
+        """
         for wake in self._subscriber_callbacks.copy():
             with suppress(RuntimeError):  # The loop was closed a moment ago.
                 wake()

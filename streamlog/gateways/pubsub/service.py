@@ -155,7 +155,10 @@ class _PubSubService(grpc.GenericRpcHandler):
 
 
 def _status_code_of(error: ClientError) -> StatusCode:
-    """Return the status for an error of the cluster. All of Google's clients retry UNAVAILABLE."""
+    """Return the gRPC status for an error of the cluster.
+
+    Most temporary errors become UNAVAILABLE, because all of Google's clients retry that status.
+    """
     code = _STATUS_BY_NUMBER[error.code]
     is_specific = code in (StatusCode.NOT_FOUND, StatusCode.RESOURCE_EXHAUSTED)
     is_temporary = error.retriable or error.indefinite

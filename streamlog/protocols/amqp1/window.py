@@ -108,7 +108,7 @@ class SessionWindow:
             self.client.end_connection(Amqp1Error(Amqp1Condition.FRAME_SIZE_TOO_SMALL, why))
 
     def send_flow(self, **link_fields: Any) -> None:
-        """Send a `flow` frame with the session's windows, and with a link's credit if that is given."""
+        """Send a `flow` frame with the session's windows, and `link_fields` such as credit."""
         self.send_frame(
             "flow",
             next_incoming_id=self.next_incoming_id & SERIAL_MASK,

@@ -223,7 +223,7 @@ class QueueDispatcher:
         return max(0, passed_over - between) if is_exact or not seen else 0
 
     def skip_to(self, partition: PartitionId, offset: int) -> int:
-        """Advance a partition's read position to `offset`, and return the unread offsets skipped."""
+        """Advance a partition's read position to `offset`, and return the count of skipped offsets."""
         cursor = self.cursors[partition]
         skipped = self.postponed.keep_only_offsets(partition, start=offset) if self.postponed else 0
         if min(cursor) >= offset:

@@ -250,9 +250,9 @@ class JournalScan:
         return False
 
     async def _resume_after_gap(self) -> None:
-        """Skip an unreadable flush, if a later MARK frame says that the flush had been durable.
+        """Skip damaged bytes and record them in `gaps`, if a later MARK frame proves their fsync.
 
-        The skipped frames are recorded in `gaps`. Without such a MARK frame, the journal ends here.
+        Without such a frame, the bytes are an unfinished write, and the journal ends before them.
         """
         lost_in = self._file_sequences[self._file_index]
         lost_at = self._byte_position

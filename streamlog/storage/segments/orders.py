@@ -64,7 +64,7 @@ class TierStamp(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Tier:
-    """A summary of a partition's records in the object store, which names the catalog of their objects.
+    """Summarizes a partition's records in the object store, and names the catalog that lists the objects.
 
     `Tier` in storage.proto describes the fields.
     """

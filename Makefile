@@ -111,6 +111,8 @@ PYTEST = $(BIN)/pytest -n $(JOBS) --dist worksteal $(REPORT)
 LONG = $(PYTEST) -m "long and not exhaustive"
 # These need no port and no clock, so CI runs them in the background.
 SIMULATED := $(patsubst %,tests/integration/test_%.py,simulation planted_bugs crash_states) tests/properties
+# --ignore has no effect on a folder that is in `testpaths`.
+NOT_SIMULATED := $(addprefix --deselect=,$(SIMULATED))
 
 # The smoke tests wait for real processes, so three workers fit on two cores.
 test: JOBS = 3
@@ -123,7 +125,7 @@ test-long: test-faults test-simulated test-sqs test-console  ## Run the tests th
 	$(MAKE) test-amqp test-mqtt test-stomp test-jms test-pubsub test-redis test-nats test-servicebus test-pairs compatibility QUICK=1
 
 test-faults: install
-	$(LONG) $(addprefix --ignore=,$(SIMULATED))
+	$(LONG) $(NOT_SIMULATED)
 
 test-simulated: install
 	$(LONG) $(SIMULATED)
@@ -142,7 +144,7 @@ exhaustive-real: install
 	$(MAKE) --keep-going --jobs=1 exhaustive-faults exhaustive-sqs test-lowest test-clients test-kafka test-amqp test-mqtt test-stomp test-jms test-pubsub test-redis test-nats test-servicebus compatibility
 
 exhaustive-faults: install
-	$(PYTEST) -m exhaustive $(addprefix --ignore=,$(SIMULATED))
+	$(PYTEST) -m exhaustive $(NOT_SIMULATED)
 
 test-all: test test-long test-exhaustive  ## Run `test`, `test-long` and `test-exhaustive`.
 

@@ -32,11 +32,7 @@ def calls_in_queues(work):
     counted = Counter()
 
     def count(frame, event, _):
-        if event == "call" and frame.f_code.co_name in (
-            "passes_filter",
-            "_run_round",
-            "sync_with_metadata",
-        ):
+        if event == "call":
             counted[frame.f_code.co_name] += 1
 
     sys.setprofile(count)
@@ -65,7 +61,8 @@ def test_queues_that_do_not_match_cost_nothing(world, kind):
     few = calls_in_queues(lambda: work("one"))
     add_queues(range(3, 30))
     many = calls_in_queues(lambda: work("two"))
-    assert (many["passes_filter"], many["sync_with_metadata"]) == (few["passes_filter"], 0)
+    assert many["passes_filter"] == few["passes_filter"]
+    assert many["sync_with_metadata"] == many["sync_readers"] == many["forget_invalid_offsets"] == 0
     assert many["_run_round"] < 27  # That is less than one for each of the new queues.
     assert len(world.receive(queue="q1")) == 10
     assert world.ask("DescribeQueue", "q7").queue.status.totals.filtered == 12

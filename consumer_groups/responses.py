@@ -57,7 +57,7 @@ class MemberAssignment:
 
 @dataclass(frozen=True, slots=True)
 class MemberNotifications:
-    """What the coordinator must send after a change: new assignments, and which members were removed."""
+    """The new assignments and the removals that the coordinator must send to members after a change."""
 
     group: GroupName
     group_epoch: Epoch

@@ -235,7 +235,7 @@ def _bucket_index(name: GroupName) -> int:
 
 
 class UsageOfGroupCreator(NamedTuple):
-    """What one user's groups count toward the coordinator's limits on groups, offsets and bytes."""
+    """One user's usage of the coordinator's limits on groups, offsets and bytes."""
 
     groups: int = 0
     commit_count: int = 0

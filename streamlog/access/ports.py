@@ -38,7 +38,7 @@ class KeysUnavailable(Exception):
 
 @dataclass(frozen=True, slots=True)
 class AccessPorts:
-    """What access control needs from outside: an audit log, a JWT verifier and the admin's password.
+    """The outside services of access control: an audit log, a JWT verifier and the admin's password.
 
     Each is absent unless the node's settings enable it.
     """

@@ -70,7 +70,7 @@ class ReadingProgress:
 
 @dataclass(frozen=True, slots=True)
 class ReadSelection:
-    """What `Client.read` was asked to read: topics, partitions, start and end.
+    """The selection that was passed to `Client.read`: topics, partitions, start and end.
 
     The constructor raises TypeError or ValueError.
     """

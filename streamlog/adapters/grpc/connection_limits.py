@@ -77,7 +77,7 @@ _LOG = logging.getLogger(__name__)
 
 @dataclass(slots=True)
 class ConnectionLoginState:
-    """What is known about the client of one connection: its login and its recent calls."""
+    """The login and the recent calls of one connection's client."""
 
     is_authenticated: bool = False
     anonymous_calls: int = 0

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
 
 class SettleAction(StrEnum):
-    """What `queue receive --then` does with each message. Each value names a method of `Queue`."""
+    """The action of `queue receive --then` on each message. Each value names a method of `Queue`."""
 
     RELEASE = "release"
     ACK = "ack"

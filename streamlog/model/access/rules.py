@@ -51,7 +51,7 @@ class RequiredPermission:
 
 @dataclass(frozen=True, slots=True)
 class AccessRule:
-    """What an API method requires of its caller, and the quota that a call counts toward."""
+    """The permission that an API method requires of its caller, and the quota that a call counts toward."""
 
     permissions: tuple[RequiredPermission, ...] = ()
     """The permissions without which the call is refused, or the stream is ended."""

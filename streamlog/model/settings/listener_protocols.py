@@ -39,7 +39,7 @@ class ClientApi:
 
 @dataclass(frozen=True, slots=True)
 class ListenerProtocol:
-    """What a listener speaks: a client protocol with its transport, such as MQTT over TLS."""
+    """A listener's client protocol together with its transport, such as MQTT over TLS."""
 
     api: ClientApi
     websocket: WebSocketRules | None = None

@@ -43,7 +43,7 @@ class MetricInfo:
     name: str
     kind: MetricKind
     meaning: str
-    """What the metric measures."""
+    """The description of the quantity that the metric measures."""
     advice: str
     """Which values need attention, and what to do about them."""
     labels: tuple[str, ...] = ()

@@ -53,7 +53,7 @@ def partition_map_key(partition: PartitionId) -> str:
 
 
 class MessageRange(NamedTuple):
-    """What a queue remembers of one record, or of consecutive records, to avoid reading them again.
+    """A queue's summary of one record, or of consecutive records, so that it need not read them again.
 
     A range of several records is a *run*. Its messages have consecutive ids and offsets, and all have
     the same delivery state. A run has the offset and roughly the timestamp of its first message, and

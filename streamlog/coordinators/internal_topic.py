@@ -14,6 +14,7 @@ import zlib
 from streamlog.cluster.cluster import Cluster
 from streamlog.cluster.metadata.state import Topic
 from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.partitioning import PartitionId
 from streamlog.model.settings.live import LiveSettings
 
 UNLIMITED = "-1"
@@ -58,6 +59,11 @@ class InternalTopic:
             return topic
         async with self._creation_lock:
             return self.known_topic or await self._create_topic()
+
+    async def partition_for(self, key: str) -> PartitionId:
+        """Return the partition whose leader coordinates a key. Raises as `get_or_create`."""
+        topic = await self.get_or_create()
+        return topic.topic_id, partition_of(key, len(topic.partitions))
 
     async def grow_to(self, partition_count: int) -> Topic:
         """Add partitions until the topic has this many, and return it. Raises StreamlogError.

@@ -16,22 +16,22 @@ from streamlog.coordinators.internal_topic import InternalTopic
 from streamlog.messaging.catalog.leader import CatalogReplicas, log_failure
 from streamlog.messaging.catalog.mirror import CatalogMirror
 from streamlog.messaging.catalog.topology import Topology
-from streamlog.messaging.destinations import DestinationWriters
-from streamlog.messaging.forwarding import MessageForwarder
 from streamlog.messaging.hosts.fences import DeletionFences
+from streamlog.messaging.hosts.forwarding import MessageForwarder
 from streamlog.messaging.hosts.hosts import LinkDispatcher, QueueHosts
 from streamlog.messaging.hosts.storage import QueueStorage
 from streamlog.messaging.hub.deleted_users import DeletedUserCleaner
-from streamlog.messaging.hub.directory import HubDirectory
 from streamlog.messaging.hub.guests import expire_guest_sessions
-from streamlog.messaging.hub.hub_client import HubClients
 from streamlog.messaging.hub.participant import HubParticipant
 from streamlog.messaging.hub.runner import HubRunner
 from streamlog.messaging.hub.spill import MailboxLog
-from streamlog.messaging.link_transport import LinkTransports
-from streamlog.messaging.live.relay import LiveRelay
-from streamlog.messaging.transactions.producers import TransactionalProducerPool
-from streamlog.messaging.writers import ProducerEpochs
+from streamlog.messaging.transport.destinations import DestinationWriters
+from streamlog.messaging.transport.hub_client import HubClients
+from streamlog.messaging.transport.hub_directory import HubDirectory
+from streamlog.messaging.transport.link_transport import LinkTransports
+from streamlog.messaging.transport.live_relay import LiveRelay
+from streamlog.messaging.transport.transactional_producers import TransactionalProducerPool
+from streamlog.messaging.transport.writers import ProducerEpochs
 from streamlog.model import internal_topics
 from streamlog.model.cluster_version import VERSION_WITH_MESSAGING
 from streamlog.model.internal_topics import MAILBOXES_TOPIC, SESSIONS_TOPIC
@@ -90,20 +90,19 @@ class MessagingCore:
             node_id, self.catalog_replicas.topic, calls, ports.worker, space
         )
         self.storage = storage = QueueStorage(cluster, queues, mirror)
-        wires = LinkTransports(
+        transports = LinkTransports(
             node_id, calls, lambda send: LinkDispatcher(self.hosts, self.relay, send), tasks
         )
-        self.service = wires.service
+        self.service = transports.service
         self.hub_clients = HubClients(directory, calls, mirror, clock, tasks)
-        self.relay: LiveRelay = LiveRelay(mirror, wires, raft.live_nodes, clock, random, tasks)
+        self.relay: LiveRelay = LiveRelay(mirror, transports, raft.live_nodes, clock, random, tasks)
         self.destinations = DestinationWriters(
             cluster,
             raft,
             data,
             queues,
             mirror,
-            storage,
-            wires,
+            transports,
             self.hub_clients,
             self.relay,
             clock,

@@ -18,43 +18,51 @@ from collections.abc import Callable, Mapping
 from typing import Final, Protocol
 
 from replication.ports import IncomingCall
-from streamlog.messaging.browsing import browse
-from streamlog.messaging.channel import FetchedMessage, MessagingChannel
-from streamlog.messaging.core import MessagingCore
-from streamlog.messaging.definitions import QueueCounts, VirtualHostOperations
-from streamlog.messaging.endpoints import ImplicitDestinations, SubscriptionOptions
-from streamlog.messaging.flow import FlowControl
-from streamlog.messaging.hub.connection import (
+from streamlog.messaging.connection.browsing import browse
+from streamlog.messaging.connection.channel import FetchedMessage, MessagingChannel
+from streamlog.messaging.connection.definitions import QueueCounts, VirtualHostOperations
+from streamlog.messaging.connection.endpoints import ImplicitDestinations, SubscriptionOptions
+from streamlog.messaging.connection.flow import FlowControl
+from streamlog.messaging.connection.lists.lists import RedisLists
+from streamlog.messaging.connection.lists.pop import ListPop
+from streamlog.messaging.connection.lists.queues import ListEnd
+from streamlog.messaging.connection.live_subscriber import LiveSubscriber
+from streamlog.messaging.connection.locked_session import LockedSession, list_sessions
+from streamlog.messaging.connection.locks import MessageLock, MessageLocks
+from streamlog.messaging.connection.mqtt.connection import (
     ConnectOptions,
     HubConnection,
     HubConnectionListener,
     LastWill,
     SubscribeOptions,
 )
-from streamlog.messaging.hub.hub_client import DecodedMessage
-from streamlog.messaging.hub.inbox import MqttDelivery
-from streamlog.messaging.link import SettleOutcome
-from streamlog.messaging.lists.lists import RedisLists
-from streamlog.messaging.lists.pop import ListPop
-from streamlog.messaging.lists.queues import ListEnd
-from streamlog.messaging.live.routes import LiveSubscription
-from streamlog.messaging.live.subscriber import LiveSubscriber
-from streamlog.messaging.locked_session import LockedSession, list_sessions
-from streamlog.messaging.locks import MessageLock, MessageLocks
-from streamlog.messaging.schedules import MessageScheduler
-from streamlog.messaging.streams.entries import FIRST_ID, LAST_ID, EntryId, StreamEntry
-from streamlog.messaging.streams.group_reading import ClaimOptions, StreamGroupReader
-from streamlog.messaging.streams.groups import (
+from streamlog.messaging.connection.mqtt.inbox import MqttDelivery
+from streamlog.messaging.connection.schedules import MessageScheduler
+from streamlog.messaging.connection.streams.group_reading import ClaimOptions, StreamGroupReader
+from streamlog.messaging.connection.streams.groups import (
     GroupNotFound,
     StreamGroupHandle,
     describe_stream_groups,
 )
-from streamlog.messaging.streams.reading import STREAMS_MAX, StreamCursor, StreamReplyReader
-from streamlog.messaging.streams.stream import StreamTrim, TopicStream
-from streamlog.messaging.streams.streams import RedisStreams
-from streamlog.messaging.subscription import ChannelConsumer, ChannelListener, QueuePosition
-from streamlog.messaging.transactions.bundle import CommitBundle
-from streamlog.messaging.transactions.parts import PartlyStored
+from streamlog.messaging.connection.streams.reading import (
+    STREAMS_MAX,
+    StreamCursor,
+    StreamReplyReader,
+)
+from streamlog.messaging.connection.streams.streams import RedisStreams
+from streamlog.messaging.connection.subscription import (
+    ChannelConsumer,
+    ChannelListener,
+    QueuePosition,
+)
+from streamlog.messaging.connection.transaction import CommitBundle
+from streamlog.messaging.connection.transaction_parts import PartlyStored
+from streamlog.messaging.core import MessagingCore
+from streamlog.messaging.transport.decoded_message import DecodedMessage
+from streamlog.messaging.transport.link import SettleOutcome
+from streamlog.messaging.transport.live_routes import LiveSubscription
+from streamlog.messaging.transport.stream import StreamTrim, TopicStream
+from streamlog.messaging.transport.stream_entries import FIRST_ID, LAST_ID, EntryId, StreamEntry
 from streamlog.messaging.v1.catalog_pb2 import ACTION_DELETE
 from streamlog.messaging.v1.links_pb2 import Browsed
 from streamlog.model.cluster_version import VERSION_WITH_MQTT, VERSION_WITH_STREAMS

@@ -11,7 +11,6 @@ from consumer_groups.commands import ResolveStagedOffsets
 from consumer_groups.types import GroupName
 from replication.ports import Clock
 from streamlog.cluster.view import ClusterView
-from streamlog.coordinators.internal_topic import partition_of
 from streamlog.groups.groups import GroupCoordinators
 from streamlog.model.errors import StreamlogError
 from streamlog.model.partitioning import PartitionId
@@ -105,8 +104,7 @@ class TransactionMarkers:
         return is_known and self._view.topic_by_id(topic_id) is None
 
     async def _partition_of_group(self, group: str) -> PartitionId:
-        topic = await self._groups.topic.get_or_create()
-        return topic.topic_id, partition_of(group, len(topic.partitions))
+        return await self._groups.topic.partition_for(group)
 
     async def _store_marker(
         self, partition: LocalPartition, marker: MarkerRequest

@@ -30,25 +30,27 @@ from streamlog.groups import membership
 from streamlog.messaging import (
     core as messaging_core,
 )
-from streamlog.messaging import (
-    destinations,
-    flow,
-)
-from streamlog.messaging import (
-    subscription as messaging_subscription,
-)
-from streamlog.messaging.browsing import BROWSE_MESSAGES_MAX
 from streamlog.messaging.catalog import decisions as catalog_rules
 from streamlog.messaging.catalog import router
+from streamlog.messaging.connection import flow, live_subscriber
+from streamlog.messaging.connection import subscription as messaging_subscription
+from streamlog.messaging.connection import transaction as bundle
+from streamlog.messaging.connection.browsing import BROWSE_MESSAGES_MAX
+from streamlog.messaging.connection.lists import lists
+from streamlog.messaging.connection.lists import queues as list_queues
+from streamlog.messaging.connection.locked_session import ID_LENGTH_MAX
+from streamlog.messaging.connection.locks import REJECTION_HEADERS_BYTES_MAX
+from streamlog.messaging.connection.mqtt import connection as hub_client
+from streamlog.messaging.connection.mqtt import inbox
+from streamlog.messaging.connection.schedules import SCHEDULED_MAX
+from streamlog.messaging.connection.streams import groups as stream_groups
+from streamlog.messaging.connection.streams import reading as stream_reading
+from streamlog.messaging.connection.streams.group_reading import GROUP_REPLY_BYTES
 from streamlog.messaging.hosts import memory_store
 from streamlog.messaging.hosts import storage as queue_storage
 from streamlog.messaging.hosts.storage import UNSETTLED_MAX
 from streamlog.messaging.hub import (
-    connection as hub_client,
-)
-from streamlog.messaging.hub import (
     forwards,
-    inbox,
     mailboxes,
     retained,
     subscriptions,
@@ -56,21 +58,9 @@ from streamlog.messaging.hub import (
 from streamlog.messaging.hub import (
     sessions as hub_sessions,
 )
-from streamlog.messaging.lists import lists
-from streamlog.messaging.lists import queues as list_queues
-from streamlog.messaging.live import relay as live_relay
-from streamlog.messaging.live import routes as live_routes
-from streamlog.messaging.live import subscriber as live_subscriber
-from streamlog.messaging.locked_session import ID_LENGTH_MAX
-from streamlog.messaging.locks import REJECTION_HEADERS_BYTES_MAX
-from streamlog.messaging.schedules import SCHEDULED_MAX
-from streamlog.messaging.streams import entries as stream_entries
-from streamlog.messaging.streams import groups as stream_groups
-from streamlog.messaging.streams import reading as stream_reading
-from streamlog.messaging.streams.group_reading import GROUP_REPLY_BYTES
-from streamlog.messaging.streams.stream import COUNTED_RECORDS_MAX
-from streamlog.messaging.transactions import bundle
-from streamlog.messaging.transactions import producers as own_producers
+from streamlog.messaging.transport import destinations, live_relay, live_routes, stream_entries
+from streamlog.messaging.transport import transactional_producers as own_producers
+from streamlog.messaging.transport.stream import COUNTED_RECORDS_MAX
 from streamlog.model import batch, kafka_compression, record_filter, record_set, schedule, subjects
 from streamlog.model.access import checks as access_checks
 from streamlog.model.access import tokens

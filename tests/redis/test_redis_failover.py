@@ -11,7 +11,7 @@ import pytest
 import redis
 
 from streamlog.client.sync import Client
-from streamlog.messaging.streams.names import stream_topic_name
+from streamlog.messaging.connection.streams.names import stream_topic_name
 from streamlog.model.messaging.names import DEFAULT_VHOST, stored_name
 from tests.redis.client import entries_of, redis_client
 from tests.support.patience import PATIENT, wait_until

@@ -17,7 +17,7 @@ from unittest.mock import patch
 
 from streamlog.messaging.hosts.consumers import LinkAttachment
 from streamlog.messaging.hosts.host import QueueHost
-from streamlog.messaging.link_transport import Respond
+from streamlog.messaging.transport.link_transport import Respond
 from streamlog.messaging.v1 import links_pb2 as pb
 from streamlog.model.messaging.names import TOPIC_PREFIX
 

@@ -22,11 +22,11 @@ from jepsen_like.sim.mqtt.faults import HubFaults
 from jepsen_like.sim.mqtt.remains import remains, stragglers
 from streamlog.messaging.catalog.leader import MEMBER_TIMEOUT_S
 from streamlog.messaging.catalog.state import CatalogMachine, CatalogState
+from streamlog.messaging.connection.mqtt.attachment import HubAttachment
 from streamlog.messaging.hub import chunks, retained, routes, spill
-from streamlog.messaging.hub.attachment import HubAttachment
-from streamlog.messaging.hub.directory import CENTRAL_HUB, HubDirectory
-from streamlog.messaging.hub.hub_client import HubClient
 from streamlog.messaging.session import ChannelListener, MessagingSession
+from streamlog.messaging.transport.hub_client import HubClient
+from streamlog.messaging.transport.hub_directory import CENTRAL_HUB, HubDirectory
 from streamlog.messaging.v1.hub_pb2 import TellRequest, TellResponse
 from streamlog.model.messaging.entries import QUEUE
 from streamlog.model.messaging.mqtt_topics import pattern_of_filter

@@ -10,7 +10,7 @@ from jepsen_like.sim.mqtt.connection import Load
 from jepsen_like.sim.ports.fabric import Fabric
 from streamlog.messaging.catalog.leader import MEMBER_TIMEOUT_S
 from streamlog.messaging.core import MessagingCore
-from streamlog.messaging.hub.directory import CENTRAL_HUB
+from streamlog.messaging.transport.hub_directory import CENTRAL_HUB
 
 
 class HubFaults:

@@ -9,5 +9,6 @@ the node that declared it.
 - `lifetime` decides when an unused queue ends, and `fences` makes its deletion safe during failovers.
 - `backlog` applies a queue's limits, expiry and dead-lettering to either kind of store.
 - `confirmed_settlements` confirms the settlements of locked messages.
+- `forwarding` publishes the messages that leave a queue, and `delays` the delayed ones of STOMP and JMS.
 - `store` is the interface of `log_store`, `memory_store` and `empty_store`.
 """

@@ -17,8 +17,8 @@ from typing import Final, Literal, TypeAlias
 
 from replication.ports import Clock
 from replication.tasks import TaskOwner
-from streamlog.messaging.forwarding import FORWARDED, MessageForwarder
 from streamlog.messaging.hosts.confirmed_settlements import ConfirmedSettlements
+from streamlog.messaging.hosts.forwarding import FORWARDED, MessageForwarder
 from streamlog.messaging.hosts.store import MessageStore, TakenMessage
 from streamlog.messaging.v1 import links_pb2 as pb
 from streamlog.model.errors import Reason, StreamlogError

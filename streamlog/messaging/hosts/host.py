@@ -18,7 +18,6 @@ from typing import Final, Protocol
 from replication.ports import Clock
 from replication.tasks import TaskOwner
 from streamlog.messaging.catalog.leader import log_failure
-from streamlog.messaging.forwarding import MessageForwarder
 from streamlog.messaging.hosts.backlog import RETURN, QueueBacklog, Settlement
 from streamlog.messaging.hosts.consumers import (
     HostedConsumers,
@@ -28,6 +27,7 @@ from streamlog.messaging.hosts.consumers import (
 )
 from streamlog.messaging.hosts.empty_store import EmptyStore
 from streamlog.messaging.hosts.fences import DeletionFences
+from streamlog.messaging.hosts.forwarding import MessageForwarder
 from streamlog.messaging.hosts.groups import MessageGroups
 from streamlog.messaging.hosts.lifetime import QueueLifetime
 from streamlog.messaging.hosts.log_store import NativeQueueStore

@@ -17,14 +17,14 @@ from replication.tasks import TaskOwner
 from streamlog.messaging.catalog.leader import log_failure
 from streamlog.messaging.catalog.mirror import CatalogMirror
 from streamlog.messaging.catalog.topology import unknown_queue_error
-from streamlog.messaging.forwarding import MessageForwarder
 from streamlog.messaging.hosts.consumers import LinkAttachment
 from streamlog.messaging.hosts.fences import DeletionFences, delete_sealed_queue
+from streamlog.messaging.hosts.forwarding import MessageForwarder
 from streamlog.messaging.hosts.host import QueueHost
 from streamlog.messaging.hosts.memory_store import NODE_BYTES_MAX, MemoryStore
-from streamlog.messaging.hosts.storage import QueueStorage, native_queue_name
+from streamlog.messaging.hosts.storage import QueueStorage
 from streamlog.messaging.hosts.store import MessageStore
-from streamlog.messaging.live.relay import LiveRelay
+from streamlog.messaging.transport.live_relay import LiveRelay
 from streamlog.messaging.v1 import links_pb2 as pb
 from streamlog.messaging.waiting import ChangeSignal, retrying
 from streamlog.model.errors import Reason, StreamlogError
@@ -87,7 +87,7 @@ class QueueHosts:
 
     def get_or_start(self, queue: CatalogQueue) -> QueueHost:
         """Return a queue's host, which is started if there is none."""
-        if (name := native_queue_name(queue)) not in self.running:
+        if (name := queue.native_name) not in self.running:
             self.running[name] = QueueHost(queue, self)
         return self.running[name]
 
@@ -134,7 +134,7 @@ class QueueHosts:
         are_many = len(self._stored_entries) > self._settings.current.messaging_prepared_queues
         may_defer = is_first and are_many and bool(queue.queue_id)
         store = await self._storage.open_store(queue, wake, may_defer=may_defer)
-        self.failures.pop(native_queue_name(queue), None)
+        self.failures.pop(queue.native_name, None)
         return store
 
     def fullest_subscription(self, user: str) -> QueueHost:
@@ -159,15 +159,13 @@ class QueueHosts:
         self._tasks.start(delete(), "delete an unused queue")
 
     def on_host_ended(self, host: QueueHost, error: StreamlogError) -> None:
-        if isinstance(
-            self._stored_entries.get(name := native_queue_name(host.queue)), CatalogQueue
-        ):
+        if isinstance(self._stored_entries.get(name := host.queue.native_name), CatalogQueue):
             self.failures[name] = error.message
         self._tasks.start(self._close_and_remove(host), "end a queue's host")
 
     async def _close_and_remove(self, host: QueueHost) -> None:
         await host.close()
-        del self.running[name := native_queue_name(host.queue)]
+        del self.running[name := host.queue.native_name]
         self._schedule_check(
             name, at_once=isinstance(self._stored_entries.get(name), DeletedQueueStorage)
         )

@@ -26,7 +26,6 @@ from streamlog.messaging.waiting import is_temporary_error
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.arguments import queue_options
 from streamlog.model.messaging.entries import CatalogQueue, DeletedQueueStorage, entry_key
-from streamlog.model.messaging.names import NATIVE_PREFIX
 from streamlog.model.partitioning import PartitionId
 from streamlog.model.settings.queue import PRIORITY_LEVELS_MAX
 from streamlog.model.settings.topic import QUEUE_PURPOSE
@@ -48,11 +47,6 @@ _QUEUE_SETTINGS: Final = {
 NEW_TOPIC_TIMEOUT_MS: Final = 5_000
 
 
-def native_queue_name(queue: CatalogQueue) -> str:
-    """Return the name of the native queue that stores the messages of a queue of the catalog."""
-    return queue.stored_name if queue.queue_id else queue.name.removeprefix(NATIVE_PREFIX)
-
-
 class QueueStorage:
     """Finds, creates and deletes native queues and their topics for one node."""
 
@@ -67,8 +61,7 @@ class QueueStorage:
 
     async def coordinator_partition(self, name: str) -> PartitionId:
         """Return the partition of `__queues` whose leader coordinates a native queue."""
-        topic = await self._coordinators.topic.get_or_create()
-        return topic.topic_id, partition_of(name, len(topic.partitions))
+        return await self._coordinators.topic.partition_for(name)
 
     def leading_coordinator(self, partition: PartitionId) -> QueueCoordinator | None:
         """Return this node's coordinator of a partition of `__queues`, or None unless it leads."""
@@ -108,7 +101,7 @@ class QueueStorage:
 
         With `may_defer`, a queue that has never had a message may get an `EmptyStore` instead.
         """
-        name = native_queue_name(queue)
+        name = queue.native_name
         needs_log = queue.forward_to or queue_options(queue.arguments).requires_session
         if may_defer and not needs_log and (empty := await self._open_empty_store(name, wake)):
             return empty

@@ -3,12 +3,8 @@
 A *hub* runs at the leader of `__messaging`, and at that of each partition of `__sessions`. It decides
 in memory, commits the *rows* that have changed, and only then answers or notifies anybody.
 
-These modules run at a client's node:
-- `connection` is the interface for a protocol adapter. `attachment` finds a connection's session,
-  `outbox` sends its messages, and `inbox` holds its deliveries.
-- `directory` knows the hubs, and `hub_client` connects the node's clients to one of them.
+The client's side is in `streamlog.messaging.connection.mqtt`.
 
-These run at a hub's node:
 - `runner` starts hubs, and `leader` runs the rounds of one. `deleted_users` and `guests` remove
   obsolete sessions.
 - `operations` applies the operations of clients to the `sessions`, and `rows` defines what is stored.

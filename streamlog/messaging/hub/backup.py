@@ -19,7 +19,6 @@ from copy import deepcopy
 from typing import Final, NamedTuple
 
 from streamlog.messaging.catalog.state import CatalogState
-from streamlog.messaging.hub.directory import CENTRAL_HUB, HubDirectory
 from streamlog.messaging.hub.leader import Hub
 from streamlog.messaging.hub.rows import (
     HubMessage,
@@ -31,6 +30,7 @@ from streamlog.messaging.hub.rows import (
     SharedSubscription,
 )
 from streamlog.messaging.hub.sessions import NEVER_EXPIRES, HubState
+from streamlog.messaging.transport.hub_directory import CENTRAL_HUB, HubDirectory
 from streamlog.messaging.v1.rows_pb2 import Row, SessionRow
 from streamlog.messaging.v1.saved_pb2 import SavedCopy, SavedPiece
 from streamlog.messaging.waiting import retrying

@@ -14,11 +14,11 @@ from typing import Final
 from streamlog.cluster.cluster import Cluster
 from streamlog.messaging.catalog.leader import LEASE_LAPSED_S
 from streamlog.messaging.catalog.mirror import CatalogMirror
-from streamlog.messaging.hub.directory import CENTRAL_HUB
-from streamlog.messaging.hub.hub_client import HubClients
 from streamlog.messaging.hub.leader import Hub
 from streamlog.messaging.hub.rows import HubWork
 from streamlog.messaging.hub.runner import HubRunner
+from streamlog.messaging.transport.hub_client import HubClients
+from streamlog.messaging.transport.hub_directory import CENTRAL_HUB
 from streamlog.messaging.v1 import hub_pb2 as pb
 from streamlog.messaging.v1.catalog_pb2 import ACTION_DELETE
 from streamlog.messaging.waiting import ChangeSignal

@@ -18,7 +18,6 @@ from itertools import islice, takewhile
 from typing import Final
 
 from streamlog.messaging.catalog.router import route_message
-from streamlog.messaging.hub.directory import CENTRAL_HUB, hub_of_destination, subscribers_binding
 from streamlog.messaging.hub.mailboxes import PACKET_ID_MAX
 from streamlog.messaging.hub.rows import (
     ROW_OVERHEAD_BYTES,
@@ -32,8 +31,13 @@ from streamlog.messaging.hub.rows import (
 )
 from streamlog.messaging.hub.send_queues import NodeSendQueues
 from streamlog.messaging.hub.subscriptions import HubServices, HubSubscriptions
+from streamlog.messaging.transport.hub_directory import (
+    CENTRAL_HUB,
+    hub_of_destination,
+    subscribers_binding,
+)
+from streamlog.messaging.transport.writers import BATCH_BYTES, BATCH_RECORDS, BatchStamp, Refusals
 from streamlog.messaging.v1 import hub_pb2 as pb
-from streamlog.messaging.writers import BATCH_BYTES, BATCH_RECORDS, BatchStamp, Refusals
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.entries import HUB_KINDS, RETAINED, TOPIC, CatalogBinding
 from streamlog.model.messaging.envelope import decode_message

@@ -11,9 +11,9 @@ import asyncio
 from functools import partial
 from typing import Final
 
-from streamlog.messaging.hub.hub_client import HubClients
 from streamlog.messaging.hub.leader import Hub
 from streamlog.messaging.hub.rows import HubSession
+from streamlog.messaging.transport.hub_client import HubClients
 from streamlog.messaging.v1 import hub_pb2 as pb
 
 CHECK_INTERVAL_S: Final = 0.5

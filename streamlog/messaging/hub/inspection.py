@@ -14,10 +14,10 @@ from typing import Any, Final
 from sortedcontainers import SortedDict
 
 from streamlog.messaging.catalog.topology import Topology
-from streamlog.messaging.hub.directory import hub_of_destination
 from streamlog.messaging.hub.leader import Hub
 from streamlog.messaging.hub.rows import HubRetainedMessage, HubSession, HubWork, SharedSubscription
 from streamlog.messaging.hub.sessions import NEVER_EXPIRES, HubState
+from streamlog.messaging.transport.hub_directory import hub_of_destination
 from streamlog.model.access.topic_filters import covers
 from streamlog.model.errors import StreamlogError
 from streamlog.model.internal_topics import MESSAGING_TOPIC, SESSIONS_TOPIC

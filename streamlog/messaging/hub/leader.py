@@ -23,19 +23,24 @@ from replication.tasks import TaskOwner
 from streamlog.messaging.catalog.leader import CatalogReplica, log_failure
 from streamlog.messaging.catalog.mirror import CatalogMirror
 from streamlog.messaging.catalog.router import DELAY
-from streamlog.messaging.destinations import DestinationWriters
 from streamlog.messaging.hub import operations
-from streamlog.messaging.hub.directory import CENTRAL_HUB, hub_of_destination
-from streamlog.messaging.hub.hub_client import HubClients
 from streamlog.messaging.hub.rows import HubSession, HubWork, ResultT
 from streamlog.messaging.hub.send_queues import HUB_MEMBER_IDS
 from streamlog.messaging.hub.sessions import HubState
 from streamlog.messaging.hub.spill import MailboxLog, MailboxSpiller
 from streamlog.messaging.hub.subscriptions import HubServices
+from streamlog.messaging.transport.destinations import DestinationWriters
+from streamlog.messaging.transport.hub_client import HubClients
+from streamlog.messaging.transport.hub_directory import CENTRAL_HUB, hub_of_destination
+from streamlog.messaging.transport.writers import (
+    BatchStamp,
+    ProducerEpochs,
+    Refusals,
+    is_transient_refusal,
+)
 from streamlog.messaging.v1 import catalog_pb2
 from streamlog.messaging.v1 import hub_pb2 as pb
 from streamlog.messaging.waiting import ChangeSignal
-from streamlog.messaging.writers import BatchStamp, ProducerEpochs, Refusals, is_transient_refusal
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.entries import SUBSCRIBERS, CatalogBinding
 from streamlog.partitions.leader_calls import leader_unavailable_error

@@ -13,7 +13,7 @@ from collections.abc import Collection, Iterable
 from itertools import islice
 from typing import Final
 
-from streamlog.messaging.hub.directory import subscribers_binding
+from streamlog.messaging.transport.hub_directory import subscribers_binding
 from streamlog.messaging.v1 import catalog_pb2 as pb
 from streamlog.messaging.waiting import is_temporary_error
 from streamlog.model.errors import StreamlogError

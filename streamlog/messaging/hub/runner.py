@@ -12,14 +12,12 @@ from streamlog.cluster.cluster import Cluster
 from streamlog.messaging.catalog.leader import CatalogReplica, CatalogReplicas
 from streamlog.messaging.catalog.mirror import CatalogMirror
 from streamlog.messaging.catalog.topology import Topology
-from streamlog.messaging.destinations import DestinationWriters
 from streamlog.messaging.guard import (
     BINDING_KEY,
     check_destination,
     check_owner_permission,
     check_user_may_send_to_key,
 )
-from streamlog.messaging.hub.hub_client import HubClients
 from streamlog.messaging.hub.leader import Hub
 from streamlog.messaging.hub.rows import (
     HubRows,
@@ -31,8 +29,10 @@ from streamlog.messaging.hub.rows import (
 from streamlog.messaging.hub.sessions import HubState
 from streamlog.messaging.hub.spill import MailboxLog
 from streamlog.messaging.hub.subscriptions import MailboxLimits
+from streamlog.messaging.transport.destinations import DestinationWriters
+from streamlog.messaging.transport.hub_client import HubClients
+from streamlog.messaging.transport.writers import ProducerEpochs
 from streamlog.messaging.v1 import hub_pb2 as pb
-from streamlog.messaging.writers import ProducerEpochs
 from streamlog.model.cluster_version import VERSION_WITH_MAILBOXES_ON_DISK
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.log_limit import LogRateLimiter

@@ -12,7 +12,6 @@ from sortedcontainers import SortedDict
 
 from streamlog.messaging.hub.chunks import ChunkPacker
 from streamlog.messaging.hub.commits import HubTransactions
-from streamlog.messaging.hub.directory import CENTRAL_HUB
 from streamlog.messaging.hub.forwards import HubForwards
 from streamlog.messaging.hub.mailboxes import PACKET_ID_MAX
 from streamlog.messaging.hub.rows import (
@@ -33,6 +32,7 @@ from streamlog.messaging.hub.rows import (
 )
 from streamlog.messaging.hub.send_queues import NodeSendQueue, NodeSendQueues
 from streamlog.messaging.hub.subscriptions import HubServices, HubSubscriptions
+from streamlog.messaging.transport.hub_directory import CENTRAL_HUB
 from streamlog.messaging.v1 import hub_pb2 as pb
 from streamlog.messaging.v1.rows_pb2 import SessionRow
 from streamlog.model.errors import Reason, StreamlogError

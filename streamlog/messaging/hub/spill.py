@@ -20,8 +20,8 @@ from streamlog.messaging.hub.chunk_index import ChunkEntry, decode_index, to_mai
 from streamlog.messaging.hub.chunks import RECORD_OVERHEAD_BYTES
 from streamlog.messaging.hub.rows import HubWork, MailboxChunk, ResultT
 from streamlog.messaging.hub.sessions import HubState
+from streamlog.messaging.transport.writers import ProducerEpochs
 from streamlog.messaging.waiting import ChangeSignal
-from streamlog.messaging.writers import ProducerEpochs
 from streamlog.model.errors import StreamlogError
 from streamlog.model.partitioning import PartitionId
 from streamlog.queues.core.state import MessageRange

@@ -13,7 +13,6 @@ from sortedcontainers import SortedDict
 
 from streamlog.messaging.catalog.topology import Topology
 from streamlog.messaging.hub import mailboxes
-from streamlog.messaging.hub.directory import CENTRAL_HUB, hub_of_destination
 from streamlog.messaging.hub.mailboxes import HubMailboxes
 from streamlog.messaging.hub.retained import RetainedMessages
 from streamlog.messaging.hub.retained_watches import RetainedWatches
@@ -29,6 +28,7 @@ from streamlog.messaging.hub.rows import (
     SharedSubscription,
 )
 from streamlog.messaging.hub.send_queues import NodeSendQueues
+from streamlog.messaging.transport.hub_directory import CENTRAL_HUB, hub_of_destination
 from streamlog.messaging.v1.hub_pb2 import RetainedPage
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.entries import SUBSCRIBERS, CatalogBinding

@@ -11,7 +11,12 @@ import hashlib
 import json
 from typing import Final, NamedTuple
 
-from streamlog.model.messaging.names import DELAY_PREFIX, USER_QUEUE_PREFIX, stored_name
+from streamlog.model.messaging.names import (
+    DELAY_PREFIX,
+    NATIVE_PREFIX,
+    USER_QUEUE_PREFIX,
+    stored_name,
+)
 
 QUEUE: Final = "queue"
 EXCHANGE: Final = "exchange"
@@ -122,6 +127,11 @@ class CatalogQueue(NamedTuple):
     def stored_name(self) -> str:
         """The name of the queue's topic and native queue."""
         return stored_name(self.vhost, self.name)
+
+    @property
+    def native_name(self) -> str:
+        """The name of the native queue that holds the messages, which may be a user's own queue."""
+        return self.stored_name if self.queue_id else self.name.removeprefix(NATIVE_PREFIX)
 
 
 class CatalogBinding(NamedTuple):

@@ -1,4 +1,4 @@
-"""Serves the commands of consumer groups. `streamlog.messaging.streams.groups` does the work."""
+"""Serves the commands of consumer groups. `streamlog.messaging.connection.streams.groups` does the work."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Serves the commands that add to, read and trim streams. `streamlog.messaging.streams` does the work."""
+"""Serves the commands that add to, read and trim streams.
+
+`streamlog.messaging.connection.streams` does the work.
+"""
 
 from __future__ import annotations
 

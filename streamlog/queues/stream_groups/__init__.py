@@ -6,6 +6,6 @@
 - `pending_entries` lists the pending entries, and delivers them again.
 - `pages` limits the size of a response.
 
-The state is in `streamlog.queues.core.pending`. `streamlog.messaging.streams.groups` is the caller,
+The state is in `streamlog.queues.core.pending`. `streamlog.messaging.connection.streams.groups` is the caller,
 and checks the permissions. Every request may be repeated with the same call id.
 """

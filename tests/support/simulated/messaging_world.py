@@ -6,9 +6,9 @@ from typing import NamedTuple
 
 from replication.ports import ANONYMOUS, IncomingCall
 from streamlog.access.authenticator import AuthenticatedUser
-from streamlog.messaging.definitions import VirtualHostOperations
-from streamlog.messaging.endpoints import ImplicitDestinations, SubscriptionOptions
-from streamlog.messaging.locked_session import LockedSession
+from streamlog.messaging.connection.definitions import VirtualHostOperations
+from streamlog.messaging.connection.endpoints import ImplicitDestinations, SubscriptionOptions
+from streamlog.messaging.connection.locked_session import LockedSession
 from streamlog.model.access.rules import AccessRule
 from streamlog.model.errors import StreamlogError
 from streamlog.model.messaging.addresses import Address

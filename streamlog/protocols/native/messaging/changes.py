@@ -7,8 +7,8 @@ clients of any protocol. This module only translates the requests.
 from __future__ import annotations
 
 from replication.ports import IncomingCall
+from streamlog.messaging.connection.definitions import VirtualHostOperations
 from streamlog.messaging.core import MessagingCore
-from streamlog.messaging.definitions import VirtualHostOperations
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging import names
 from streamlog.model.messaging.arguments import parse_arguments

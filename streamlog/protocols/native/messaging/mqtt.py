@@ -14,7 +14,7 @@ from streamlog.access.permit import require_permission
 from streamlog.messaging.core import MessagingCore
 from streamlog.messaging.guard import BINDING_KEY, ROUTING_KEY, required_permission
 from streamlog.messaging.hub import inspection
-from streamlog.messaging.hub.directory import CENTRAL_HUB
+from streamlog.messaging.transport.hub_directory import CENTRAL_HUB
 from streamlog.model.cluster_version import VERSION_WITH_MQTT
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.mqtt_topics import pattern_of_filter

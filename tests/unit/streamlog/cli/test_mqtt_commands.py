@@ -70,7 +70,7 @@ def test_the_wildcard_of_nats_in_a_binding_key_is_pointed_out(world, key):
 
 @pytest.mark.long
 def test_records_that_miss_subscribers_for_their_slashes_are_reported(world, monkeypatch):
-    monkeypatch.setattr("streamlog.messaging.forwarding.KEY_WARNING_S", 30)
+    monkeypatch.setattr("streamlog.messaging.hosts.forwarding.KEY_WARNING_S", 30)
     client, device = world.connect(), Device(world)
     client.bind("amq.fanout", "topic", "t", "")
     world.type("streamlog mqtt bind --from-topic t")

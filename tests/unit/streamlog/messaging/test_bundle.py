@@ -5,8 +5,8 @@ import asyncio
 import pytest
 
 from jepsen_like.sim.ports.scheduler import silence
-from streamlog.messaging.transactions import bundle
-from streamlog.messaging.transactions.producers import TIMEOUT_MS
+from streamlog.messaging.connection import transaction as bundle
+from streamlog.messaging.transport.transactional_producers import TIMEOUT_MS
 from streamlog.model.cluster_version import VERSION_WITH_QUEUE_TRANSACTIONS
 from streamlog.model.errors import StreamlogError
 from streamlog.model.messaging.envelope import Envelope

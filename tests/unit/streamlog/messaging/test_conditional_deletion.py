@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from streamlog.messaging.hosts.log_store import NativeQueueStore
-from streamlog.messaging.link import QueueLink
+from streamlog.messaging.transport.link import QueueLink
 from streamlog.messaging.v1.catalog_pb2 import ACTION_DELETE, ACTION_DELETE_IF_UNUSED
 from streamlog.model.cluster_version import VERSION_WITH_STREAMS
 from tests.support.cluster_versions import release_with

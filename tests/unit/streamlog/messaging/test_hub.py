@@ -7,7 +7,8 @@ import pytest
 from replication.multiraft.settings import ReplicationSettings
 from replication.ports import CallFailed
 from streamlog.messaging.catalog.state import CatalogMachine
-from streamlog.messaging.hub import inbox, leader, mailboxes
+from streamlog.messaging.connection.mqtt import inbox
+from streamlog.messaging.hub import leader, mailboxes
 from streamlog.messaging.hub.rows import LastAppliedBatch
 from streamlog.messaging.session import SubscribeOptions
 from streamlog.model.access.entries import User

@@ -5,8 +5,10 @@ from functools import partial
 
 import pytest
 
-from streamlog.messaging.live import relay, routes, subscriber
+from streamlog.messaging.connection import live_subscriber as subscriber
 from streamlog.messaging.session import EXACT, GLOB, WORDS
+from streamlog.messaging.transport import live_relay as relay
+from streamlog.messaging.transport import live_routes as routes
 from tests.support.simulated.closed_world import acl
 from tests.support.simulated.devices import Device, hub_node
 from tests.support.simulated.messaging_world import numbered, reason_of

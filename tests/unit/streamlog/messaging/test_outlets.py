@@ -4,7 +4,7 @@ import asyncio
 from collections import Counter
 
 from replication.tasks import TaskOwner
-from streamlog.messaging.writers import (
+from streamlog.messaging.transport.writers import (
     STARTS_PER_TURN,
     BatchWriter,
     WriterResources,

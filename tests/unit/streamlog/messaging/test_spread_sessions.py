@@ -8,10 +8,10 @@ import pytest
 
 from jepsen_like.sim.ports.scheduler import silence
 from streamlog.messaging.hub import retained
-from streamlog.messaging.hub.directory import HubDirectory
-from streamlog.messaging.hub.hub_client import HubClient
 from streamlog.messaging.hub.rows import HubMessage
 from streamlog.messaging.session import SubscribeOptions
+from streamlog.messaging.transport.hub_client import HubClient
+from streamlog.messaging.transport.hub_directory import HubDirectory
 from streamlog.messaging.v1.catalog_pb2 import ACTION_DELETE
 from streamlog.model.access.entries import User
 from streamlog.model.errors import StreamlogError

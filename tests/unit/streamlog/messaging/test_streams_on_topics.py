@@ -9,9 +9,13 @@ from hypothesis import strategies as st
 
 from jepsen_like.sim.ports.scheduler import silence
 from streamlog.cluster.metadata.checks import check_topic_name
-from streamlog.messaging.streams.entries import FIELDS_HEADER, fields_to_record, record_to_fields
-from streamlog.messaging.streams.names import stream_topic_name
-from streamlog.messaging.streams.stream import TopicStream
+from streamlog.messaging.connection.streams.names import stream_topic_name
+from streamlog.messaging.transport.stream import TopicStream
+from streamlog.messaging.transport.stream_entries import (
+    FIELDS_HEADER,
+    fields_to_record,
+    record_to_fields,
+)
 from streamlog.storage.segments.log_state import TRIM_ORDERS_MAX
 from streamlog.storage.segments.segment_index import NO_TIMESTAMP
 from streamlog.storage.segments.segment_log import TRIM_SEGMENTS_MAX

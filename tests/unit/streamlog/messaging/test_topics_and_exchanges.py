@@ -2,7 +2,7 @@
 
 from itertools import accumulate
 
-from streamlog.messaging.link import QueueLink
+from streamlog.messaging.transport.link import QueueLink
 from streamlog.model.messaging.names import DIRECT_REPLY_TO
 from tests.support.simulated.messaging_world import bodies, numbered, reason_of
 from tests.support.simulated.queue_world import values
@@ -161,7 +161,7 @@ def test_small_trims_take_turns_and_a_large_one_does_not_wait(monkeypatch, reque
 
 
 def test_a_wide_fanout_copies_a_large_message_a_few_times_at_once(monkeypatch, request):
-    monkeypatch.setattr("streamlog.messaging.destinations.SENDING_BYTES_MAX", 250_000)
+    monkeypatch.setattr("streamlog.messaging.transport.destinations.SENDING_BYTES_MAX", 250_000)
     client, store, changes = request.getfixturevalue("client"), QueueLink._store_batch, []
 
     async def counted(link, records):

@@ -6,7 +6,7 @@ import weakref
 import pytest
 
 from jepsen_like.sim.ports.scheduler import silence
-from streamlog.messaging.transactions.bundle import CommitBundle
+from streamlog.messaging.connection.transaction import CommitBundle
 from streamlog.model.messaging.envelope import Envelope
 from tests.support.simulated.messaging_world import MessagingWorld, bodies, numbered, reason_of
 

@@ -4,9 +4,9 @@ import asyncio
 
 import pytest
 
+from streamlog.messaging.connection.lists.lists import READABLE_ELEMENTS_MAX
+from streamlog.messaging.connection.lists.queues import ELEMENTS_MAX
 from streamlog.messaging.hosts.log_store import NativeQueueStore
-from streamlog.messaging.lists.lists import READABLE_ELEMENTS_MAX
-from streamlog.messaging.lists.queues import ELEMENTS_MAX
 from streamlog.model.access.entries import Quota
 from tests.support.simulated.closed_world import acl
 from tests.support.simulated.redis_world import command

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from streamlog.messaging.streams import reading
+from streamlog.messaging.connection.streams import reading
 from streamlog.model.access.entries import Quota
 from streamlog.partitions.leader_calls import leader_unavailable_error
 from streamlog.queues.topic_access import TopicAccess

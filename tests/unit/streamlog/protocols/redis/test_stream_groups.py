@@ -6,7 +6,7 @@ from random import Random
 import pytest
 
 from jepsen_like.sim.ports.scheduler import silence
-from streamlog.messaging.streams.groups import group_queue_name
+from streamlog.messaging.connection.streams.groups import group_queue_name
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.queues.core import pending
 from streamlog.queues.core.definition import check_queue_name

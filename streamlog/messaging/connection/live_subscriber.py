@@ -1,0 +1,241 @@
+"""Holds the live subscriptions of one connection, and the messages that it has yet to take.
+
+A message finds its subscriptions shortly after `ChannelPublisher.publish`. An adapter must therefore wait
+for `ChannelPublisher.wait_until_stored` before it changes subscriptions, and for `wait_until_announced` before it
+publishes again.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Callable
+from typing import Final
+
+from streamlog.messaging.connection.definitions import VirtualHostOperations
+from streamlog.messaging.connection.flow import FlowControl
+from streamlog.messaging.guard import BINDING_KEY, KEY_PREFIX, ROUTING_KEY
+from streamlog.messaging.transport.decoded_message import DELIVERY_OVERHEAD_BYTES, DecodedMessage
+from streamlog.messaging.transport.live_relay import STEPS_PER_YIELD, slow_subscriber_error
+from streamlog.messaging.transport.live_routes import LiveSubscription
+from streamlog.model.access.rules import QuotaKind
+from streamlog.model.errors import StreamlogError
+from streamlog.model.messaging.entries import EXACT, GLOB
+from streamlog.model.messaging.globs import literal_prefix
+from streamlog.model.messaging.names import check_name
+from streamlog.partitions.leader_calls import leader_unavailable_error
+
+WAITING_BYTES_MAX: Final = 32 << 20
+
+
+class LiveSubscriber:
+    """One connection's Redis or NATS subscriptions, and the messages that wait for the connection.
+
+    The callback `ready` is called when `take` may return a message. The connection's session ends with
+    QUEUE_FULL if the client falls too far behind, and with PERMISSION_DENIED when a message arrives
+    that the user may no longer read.
+    """
+
+    def __init__(
+        self,
+        session: VirtualHostOperations,
+        flow: FlowControl,
+        ready: Callable[[], None],
+        end: Callable[[StreamlogError], None],
+    ) -> None:
+        self._core = session.core
+        self._guard = session.guard
+        self._vhost = session.vhost
+        self._relay = session.core.relay
+        self._routes = session.core.relay.routes
+        self._flow = flow
+        self._on_ready = ready
+        self._on_end = end
+        self.user = session.guard.user
+        self.waiting_bytes = 0
+        self._last_route_edit = 0
+        self.subscriptions: dict[LiveSubscription, None] = {}
+        self.not_from = ""
+        """The `client_id` whose messages are left out, as with NATS's no-echo option."""
+        self._inbox: deque[tuple[LiveSubscription, DecodedMessage]] = deque()
+        self._relay.subscribers[self] = None
+
+    def subscribe(
+        self, kind: str, key: str, group: str = "", tag: object = None
+    ) -> LiveSubscription:
+        """Subscribe to an EXACT key, a GLOB, or WORDS with `*` and `#`. Raises StreamlogError.
+
+        Of all matching subscriptions with the same group, only one gets a message.
+        """
+        if self not in self._relay.subscribers:
+            raise leader_unavailable_error("the session is closed")
+        check_name("subscription", key)
+        check_name("group", group)
+        self._guard.check("take from", *_permission_resource(kind, key))
+        self._guard.charge_quota(QuotaKind.CALL, 1)
+        self.subscriptions[new := self._routes.add(self, self._vhost, kind, key, group)] = None
+        new.tag = tag
+        self._last_route_edit = self._routes.edit_count
+        return new
+
+    def unsubscribe(self, subscription: LiveSubscription, after: int = 0) -> None:
+        """End a subscription now, or once it has received `after` messages in total.
+
+        Messages that are already waiting can still be taken.
+        """
+        subscription.messages_max = after
+        if subscription.received >= after and subscription in self.subscriptions:
+            del self.subscriptions[subscription]
+            self._routes.remove(subscription)
+            self._last_route_edit = self._routes.edit_count
+
+    @property
+    def is_announced(self) -> bool:
+        """Whether every node knows which subscriptions this connection has."""
+        return self._routes.announced_edit_count >= self._last_route_edit
+
+    async def wait_until_announced(self) -> None:
+        """Wait until every node knows which subscriptions this connection has added or removed.
+
+        Also wait until the user is within its quota of calls.
+        """
+        edit = self._last_route_edit
+        await self._guard.wait_for_quota(QuotaKind.CALL)
+        await self._routes.progress.wait_until(lambda: self._routes.announced_edit_count >= edit)
+
+    async def wait_until_routable(self, key: str) -> None:
+        """Wait until the catalog has this node's new subscriptions that match a routing key.
+
+        A message with that key would miss them otherwise.
+        """
+        new = self._routes.unannounced
+        edit = self._routes.edit_count
+        if new.routes and any(each.vhost == self._vhost for each in new.match(key)):
+            await self._routes.progress.wait_until(
+                lambda: self._routes.announced_edit_count >= edit
+            )
+
+    def count_receivers(self, key: str) -> int:
+        """Return how many live subscriptions in the cluster would get a message with this key."""
+        routes = self._core.mirror.topology.live_routes(self._vhost, key)
+        groups = {each.group for each in routes if each.group}
+        return len(groups) + sum([each.subscribers for each in routes if not each.group])
+
+    def has_receivers(self, key: str) -> bool:
+        """Return whether any live subscription would get this connection's message with this key."""
+        routes = self._core.mirror.topology.live_routes(self._vhost, key)
+        left_out = len(self.matching_subscriptions(key)) if self.not_from else 0
+        return sum([each.subscribers for each in routes]) > left_out
+
+    def matching_subscriptions(self, key: str) -> list[LiveSubscription]:
+        """Return this connection's announced subscriptions that match a routing key."""
+        found: list[LiveSubscription] = []
+        for entry in self._core.mirror.topology.live_routes(self._vhost, key):
+            if route := self._routes.by_number.get(entry.number):
+                fewer, more = sorted((route.subscriptions, self.subscriptions), key=len)
+                found += [each for each in fewer if each in more]
+        return found
+
+    async def subscription_counts(self, kind: str) -> dict[str, int]:
+        """Count the cluster's subscriptions of one kind, for each key that the user may read."""
+        index = (await self._core.current_topology()).live_indexes.get(self._vhost)
+        found = dict[str, int]()
+        for number, ((of, key), routes) in enumerate(
+            list(index.routes.items()) if index else (), 1
+        ):
+            if not number % STEPS_PER_YIELD:
+                await asyncio.sleep(0)
+            if (
+                of == kind
+                and routes
+                and (
+                    not self.user
+                    or self._guard.is_allowed("take from", *_permission_resource(kind, key))
+                )
+            ):
+                found[key] = sum([each.subscribers for each in routes])
+        return found
+
+    # Messages.
+
+    @property
+    def waiting_count(self) -> int:
+        """The number of messages that have not been taken."""
+        return len(self._inbox)
+
+    def take(self) -> tuple[LiveSubscription, DecodedMessage] | None:
+        """Return the next message, or None if there is none that the connection may have now."""
+        if not (self._inbox and self._flow.may_receive()):
+            return None
+        _, message = delivery = self._inbox.popleft()
+        self._release_memory(message)
+        self._guard.charge_quota(QuotaKind.FETCH, message.size_bytes)
+        self._core.destinations.counters["delivered"] += 1
+        return delivery
+
+    def count_received(self, subscription: LiveSubscription) -> None:
+        """Count a message for a subscription, and end the subscription if it has reached its maximum."""
+        subscription.received += 1
+        if subscription.received >= subscription.messages_max:
+            self.unsubscribe(subscription)
+
+    # The core calls the remaining methods.
+
+    def offer(self, subscription: LiveSubscription, message: DecodedMessage) -> bool:
+        """Queue a subscription's message for the connection, and return whether it was queued.
+
+        The connection's own messages are left out if it has asked for no echo.
+        """
+        envelope = message.envelope
+        is_own = self.not_from and envelope.properties.get("client_id") == self.not_from
+        if is_own or subscription not in self.subscriptions:
+            return False
+        if self.waiting_bytes > WAITING_BYTES_MAX:
+            self.end(slow_subscriber_error(f"more than {WAITING_BYTES_MAX:,} bytes wait for it"))
+            return False
+        try:
+            self._guard.check_key("take from", envelope.routing_key)
+        except StreamlogError as error:
+            self.end(error)
+            return False
+        self._inbox.append((subscription, message))
+        self.waiting_bytes += DELIVERY_OVERHEAD_BYTES + message.size_bytes
+        self._relay.waiting_bytes += message.add_delivery()
+        self.count_received(subscription)
+        if len(self._inbox) == 1:
+            self._on_ready()
+        return True
+
+    def wake(self) -> None:
+        """Call `ready` if messages are waiting, because flow control may let them be taken again."""
+        if self._inbox:
+            self._on_ready()
+
+    def end(self, error: StreamlogError) -> None:
+        """End the connection's session."""
+        self._on_end(error)
+
+    def close(self) -> None:
+        """End all subscriptions, and drop the waiting messages and the references to the adapter."""
+        del self._relay.subscribers[self]
+        self._on_ready = lambda: None
+        self._on_end = lambda _: None
+        for each in list(self.subscriptions):
+            self.unsubscribe(each)
+        self._core.destinations.counters["skipped"] += len(self._inbox)
+        while self._inbox:
+            _, message = self._inbox.pop()
+            self._release_memory(message)
+
+    def _release_memory(self, message: DecodedMessage) -> None:
+        self.waiting_bytes -= DELIVERY_OVERHEAD_BYTES + message.size_bytes
+        self._relay.waiting_bytes -= message.remove_delivery()
+
+
+def _permission_resource(kind: str, key: str) -> tuple[str, str]:
+    """Return the kind and the name of the resource on which a subscription needs a permission."""
+    if kind == EXACT:
+        return ROUTING_KEY, key
+    if kind != GLOB:
+        return BINDING_KEY, key
+    return (KEY_PREFIX, start) if (start := literal_prefix(key)) else (BINDING_KEY, "#")

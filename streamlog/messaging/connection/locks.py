@@ -1,0 +1,148 @@
+"""Gives unsettled deliveries a token and a deadline, for protocols whose clients lock messages.
+
+A lock is a timer at the client's node, so it outlasts a failover of the queue's host. The host still
+checks each renewal and settlement, because it takes messages back from a node that it cannot reach.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from dataclasses import dataclass
+from functools import partial
+from typing import Final, NamedTuple
+
+from streamlog.messaging.connection.channel import MessagingChannel
+from streamlog.messaging.core import MessagingCore
+from streamlog.messaging.guard import AccessGuard
+from streamlog.messaging.transport.link import QueueLink, SettleOutcome
+from streamlog.messaging.v1 import links_pb2 as pb
+from streamlog.model.access.rules import QuotaKind
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.messaging.deaths import has_own_dead_letter_queue
+from streamlog.model.messaging.entities import dead_letter_queue_name
+from streamlog.model.messaging.entries import QUEUE
+from streamlog.model.messaging.envelope import Envelope
+from streamlog.model.messaging.names import check_name
+from streamlog.model.messaging.values import Table
+
+REJECTION_HEADERS_BYTES_MAX: Final = 64 << 10
+"""The limit for the size of all headers that a consumer adds to a dead letter."""
+
+
+class MessageLock(NamedTuple):
+    """A message lock's token of 16 bytes, and its expiry on the wall clock."""
+
+    token: bytes
+    until_ms: int
+
+
+@dataclass(slots=True)
+class _LockedDelivery:
+    channel: MessagingChannel
+    number: int
+    link: QueueLink
+    receipt: bytes
+    timer: asyncio.TimerHandle | None = None
+
+
+class MessageLocks:
+    """The message locks of one connection. A lock ends when its delivery is settled in any way."""
+
+    def __init__(self, core: MessagingCore, guard: AccessGuard) -> None:
+        self._core = core
+        self._guard = guard
+        self._by_token: dict[bytes, _LockedDelivery] = {}
+
+    def lock(self, channel: MessagingChannel, number: int, *, is_timed: bool = True) -> MessageLock:
+        """Lock an unsettled delivery. If the lock expires, the delivery counts as failed."""
+        receipt, origin = channel.unsettled[number]
+        token = self._core.random.getrandbits(128).to_bytes(16)
+        held = self._by_token[token] = _LockedDelivery(channel, number, origin.link, receipt)
+        channel.settle_callbacks[number] = partial(self._unlock, token)
+        return MessageLock(token, self._extend_lock(held, is_timed=is_timed))
+
+    async def renew(self, tokens: Sequence[bytes]) -> list[int] | None:
+        """Renew locks and return their new expiry times, or None if one is lost.
+
+        Raises StreamlogError.
+        """
+        await self._guard.wait_for_quota(QuotaKind.CALL, 1)
+        by_link: dict[QueueLink, dict[bytes, bytes]] = {}
+        for token in tokens:
+            if (held := self._by_token.get(token)) is None:
+                return None
+            self._guard.check("take from", QUEUE, held.link.queue.name)
+            by_link.setdefault(held.link, {})[held.receipt] = token
+        self._extend_all(tokens)  # The host may be slow to answer during a failover.
+        for link, by_receipt in by_link.items():
+            for receipt in (await link.call(verify={"receipts": list(by_receipt)})).ended:
+                if held := self._by_token.get(by_receipt[receipt]):
+                    held.channel.settle([held.number], "requeued")
+        return self._extend_all(tokens) if all(map(self._by_token.get, tokens)) else None
+
+    def settle(
+        self, token: bytes, outcome: SettleOutcome, headers: Table | None = None
+    ) -> asyncio.Future[bool]:
+        """Settle a locked message. A rejected one becomes a dead letter with these further headers.
+
+        Returns:
+            A future that gives True when the outcome is committed and any dead letter is stored, or
+            False if the lock is lost. It also gives False if the host's confirmation was lost in a
+            failure, because another consumer might have settled the message instead.
+
+        Raises:
+            StreamlogError: The settlement is not allowed. The message stays locked.
+        """
+        if (held := self._by_token.get(token)) is None:
+            lost = asyncio.get_running_loop().create_future()
+            lost.set_result(False)
+            return lost
+        self._guard.check("take from", QUEUE, held.link.queue.name)
+        settlement = pb.Verdict(receipt=held.receipt, outcome=outcome)
+        if outcome == "rejected":
+            self._require_dead_letter_queue(held.link)
+            settlement.headers = _encode_rejection_headers(headers) if headers else b""
+            self._guard.charge_quota(QuotaKind.FETCH, len(settlement.headers))
+        elif headers:
+            why = "the properties of a message can be modified only when it is dead-lettered"
+            raise StreamlogError(Reason.INVALID_REQUEST, why)
+        committed = held.link.settle_with_confirmation(settlement)
+        held.channel.settle([held.number], outcome)
+        return committed
+
+    def _require_dead_letter_queue(self, link: QueueLink) -> None:
+        vhost, name = link.queue.key
+        exists = (vhost, dead_letter_queue_name(name)) in self._core.mirror.topology.queues
+        if not (exists and has_own_dead_letter_queue(name, link.options)):
+            why = f"the message cannot be dead-lettered, because {name!r} has no dead-letter queue"
+            raise StreamlogError(Reason.INVALID_REQUEST, f"{why} of its own")
+
+    def _extend_all(self, tokens: Sequence[bytes]) -> list[int]:
+        locks = [self._by_token[each] for each in tokens]
+        return [self._extend_lock(each, is_timed=each.timer is not None) for each in locks]
+
+    def _extend_lock(self, held: _LockedDelivery, *, is_timed: bool) -> int:
+        duration_ms = held.link.options.lock_duration_ms
+        if held.timer is not None:
+            held.timer.cancel()
+        if is_timed:
+            expire = partial(held.channel.settle, [held.number], "requeued")
+            held.timer = asyncio.get_running_loop().call_later(duration_ms / 1_000, expire)
+        return self._core.clock.wall_ms() + duration_ms
+
+    def _unlock(self, token: bytes) -> None:
+        if timer := self._by_token.pop(token).timer:
+            timer.cancel()
+
+
+def _encode_rejection_headers(headers: Table) -> bytes:
+    for name in headers:
+        check_name("property", name)
+    if len(data := Envelope(headers=headers).serialize_record(b"")) > REJECTION_HEADERS_BYTES_MAX:
+        raise StreamlogError(
+            Reason.INVALID_REQUEST,
+            f"the dead letter's reason, description and properties have {len(data):,} bytes, and"
+            f" the limit is {REJECTION_HEADERS_BYTES_MAX:,}",
+        )
+    return data

@@ -1,0 +1,214 @@
+"""Attaches one MQTT connection to the hubs that keep its session, and sends its operations there.
+
+A session is kept by its *home* hub, unless it was created before sessions were spread over several
+hubs. Shared subscriptions are kept by the central hub. A session of another hub that joins one
+therefore gets a *guest* session at the central hub (ADR 77).
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from functools import partial
+from typing import Any, Final
+
+from streamlog.messaging.connection.flow import FlowControl
+from streamlog.messaging.core import MessagingCore
+from streamlog.messaging.hub.mailboxes import GUEST_PACKET_IDS
+from streamlog.messaging.hub.sessions import NEVER_EXPIRES
+from streamlog.messaging.transport.destinations import MESSAGE_OVERHEAD_BYTES
+from streamlog.messaging.transport.hub_client import HubClient, NotificationReceiver, ResultCallback
+from streamlog.messaging.transport.hub_directory import CENTRAL_HUB
+from streamlog.messaging.v1 import hub_pb2 as pb
+from streamlog.messaging.v1.rows_pb2 import SessionRow
+from streamlog.messaging.waiting import retrying
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.serving.error_mapping import from_proto
+
+TAKEOVER_PAUSE_S: Final = 0.008
+"""The first pause before a Connect is repeated while the former connection closes. It then doubles."""
+
+
+class HubAttachment:
+    """Connects one MQTT connection to the hubs that store its session, and sends operations there.
+
+    Its coroutines raise StreamlogError.
+    """
+
+    def __init__(self, core: MessagingCore, flow: FlowControl, user: str) -> None:
+        self._core = core
+        self._flow = flow
+        self.user = user
+        self._hub_clients = core.hub_clients
+        self.connection_number = next(core.destinations.ids)
+        self.is_connected = True
+        self.home_hub = core.hub_clients[CENTRAL_HUB]
+        self.is_spread = False
+        self.guest_hub: HubClient | None = None
+        self._new_guest_row: Callable[..., SessionRow] = SessionRow
+        self._is_ownership_check_due: dict[HubClient, bool] = {}
+        """The hubs that have not answered a Connect yet, each with whether a check must follow."""
+        self.unanswered_bytes = 0
+
+    async def connect(
+        self, client: NotificationReceiver, row: SessionRow, *, clean_start: bool
+    ) -> bool:
+        """Create or take over a session, and return whether an existing one was resumed."""
+        hub_clients = self._hub_clients
+        since_ms = self._core.clock.monotonic_ms()
+        home_of = partial(hub_clients.directory.home_hub_of, row.vhost, row.user, row.client_id)
+        await hub_clients.directory.create_hubs_if_due()
+        self.is_spread = home_of() != CENTRAL_HUB
+        attempt = partial(
+            self._connect_to_hub, client, since_ms, session=row, clean_start=clean_start
+        )
+        self.home_hub = hub_clients[CENTRAL_HUB if hub_clients.has_central_sessions else home_of()]
+        result = await attempt(self.home_hub)
+        if result.is_elsewhere:
+            self.home_hub.connections.pop(self.connection_number, None)
+            await retrying(partial(hub_clients.directory.partition_of, 1))
+            hub_clients.has_central_sessions &= result.existed
+            self.home_hub = hub_clients[home_of()]
+            self.is_spread = True
+            result = await attempt(self.home_hub)
+        self._new_guest_row = partial(
+            SessionRow,
+            vhost=row.vhost,
+            user=row.user,
+            client_id=row.client_id,
+            roles=tuple(row.roles),
+            expiry_s=NEVER_EXPIRES
+            if row.expiry_s
+            else 0,  # A guest must not expire before its session.
+            receive_max=row.receive_max,
+            ticket=result.number,
+        )
+        if result.guest_key:
+            await self._connect_guest_session(client, result.guest_key)
+        return result.existed
+
+    async def _connect_to_hub(
+        self, client: NotificationReceiver, since_ms: float, to: HubClient, **connect_fields: Any
+    ) -> pb.Result:
+        """Ask one hub to give this connection its session, and return the hub's result.
+
+        The request is repeated while the hub is still closing the session's former connection.
+        """
+        self.check_connected()
+        to.add_connection(self.connection_number, client)
+        connect_fields |= {"may_wait": True, "is_spread": self.is_spread}
+        self._is_ownership_check_due[to] = False
+        pause_s = TAKEOVER_PAUSE_S
+        while (result := await self.call(to, since_ms, connect=connect_fields)).is_early:
+            await asyncio.sleep(pause_s)
+            pause_s *= 2
+        if self._is_ownership_check_due.pop(to) and not result.is_elsewhere:
+            self.request_ownership_check(to)
+        return result
+
+    def request_ownership_check(self, to: HubClient) -> None:
+        """Ask a hub to close the connection if the connection no longer owns its session.
+
+        The hub's own notification about that may have been lost in a failover.
+        """
+        if to in self._is_ownership_check_due:
+            self._is_ownership_check_due[to] = True
+        else:
+            to.submit(pb.Operation(connection=self.connection_number, check=True))
+
+    async def ensure_guest_session(self, client: NotificationReceiver) -> None:
+        """Give the connection a guest session at the central hub, if its own session is elsewhere.
+
+        Only the central hub keeps shared subscriptions, so a client needs a session there to join one.
+        The call also raises an error if the connection has lost its session at another hub.
+        """
+        if self.home_hub.hub != CENTRAL_HUB:
+            result = await self.call(self.home_hub, invite=True)
+            if self.guest_hub is None:
+                await self._connect_guest_session(client, result.guest_key)
+
+    async def _connect_guest_session(self, client: NotificationReceiver, key: int) -> None:
+        self.guest_hub = self._hub_clients[CENTRAL_HUB]
+        await self._connect_to_hub(
+            client, 0, self.guest_hub, session=self._new_guest_row(guest_key=key)
+        )
+
+    def hub_of_packet_id(self, packet_id: int) -> HubClient:
+        """Return the `HubClient` for the hub that sent the delivery with this MQTT packet id."""
+        return self.guest_hub if self.guest_hub and packet_id in GUEST_PACKET_IDS else self.home_hub
+
+    def detach(self, expiry_s: int | None, last_copy: int) -> bool:
+        """Stop receiving the hubs' notifications, and disconnect any guest session at the central hub.
+
+        Return whether the caller must still send a Leave operation to the hub that stores the session.
+        """
+        self.is_connected = False
+        if self.guest_hub and self.guest_hub.connections.pop(self.connection_number, None):
+            self.submit(
+                self.guest_hub,
+                None,
+                leave={"expiry_s": 0 if expiry_s == 0 else None, "last_copy": last_copy},
+            )
+        return self.home_hub.connections.pop(self.connection_number, None) is not None
+
+    def submit(self, to: HubClient, done: ResultCallback | None, **action: Any) -> None:
+        """Send an operation to a hub, and call `done` with the result once it is committed.
+
+        `done` is not called if the connection has closed, or has lost its session.
+        """
+
+        def answered(result: pb.Result) -> None:
+            if done and self.is_connected and not result.is_stale:
+                done(result)
+
+        self._send(to, answered, 0, action)
+
+    async def call(self, to: HubClient, since_ms: float = 0, **action: Any) -> pb.Result:
+        """Send an operation to a hub, and return its result once it is committed."""
+        self.check_connected()
+        answer: asyncio.Future[pb.Result] = asyncio.get_running_loop().create_future()
+
+        def answered(result: pb.Result) -> None:
+            if not answer.done():
+                answer.set_result(result)
+
+        operation = self._send(to, answered, since_ms, action)
+        try:
+            result = await answer
+        finally:
+            operation.ClearField("action")  # Nobody wants it repeated after a cancellation.
+        if result.is_stale:
+            raise to.end_stale_connection(self.connection_number)
+        if result.HasField("error"):
+            raise from_proto(result.error)
+        return result
+
+    def _send(
+        self, to: HubClient, done: ResultCallback, since_ms: float, action: dict[str, Any]
+    ) -> pb.Operation:
+        operation = pb.Operation(connection=self.connection_number, **action)
+        size_bytes = operation.ByteSize() + MESSAGE_OVERHEAD_BYTES
+
+        def answered(result: pb.Result) -> None:
+            self.add_unanswered_bytes(-size_bytes)
+            done(result)
+
+        self.add_unanswered_bytes(size_bytes)
+        to.submit(operation, answered, since_ms)
+        return operation
+
+    def check_connected(self) -> None:
+        """Raise INVALID_REQUEST if the MQTT connection is closed."""
+        if not self.is_connected:
+            raise StreamlogError(Reason.INVALID_REQUEST, "the connection is closed")
+
+    def add_unanswered_bytes(self, size_bytes: int) -> None:
+        """Count bytes that were sent to a hub against the flow control of the connection and its user.
+
+        Pass a negative number once the hub has answered.
+        """
+        self.unanswered_bytes += size_bytes
+        self._flow.add_unstored_bytes(size_bytes)
+        self._core.destinations.unstored_bytes.take(self.user, size_bytes)
+        if size_bytes < 0:
+            self._core.destinations.changes.notify_soon()

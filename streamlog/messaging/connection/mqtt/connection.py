@@ -1,0 +1,392 @@
+"""Gives a protocol adapter the operations on one MQTT connection's session, which a hub keeps.
+
+QoS has MQTT's meaning: 0 is at most once, 1 is at least once, and 2 is exactly once. A callback is
+called when its step is committed, and never after the client has left.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
+from typing import Final, NamedTuple, Protocol, TypeVar
+
+from streamlog.messaging.connection.definitions import VirtualHostOperations
+from streamlog.messaging.connection.flow import FlowControl
+from streamlog.messaging.connection.mqtt.attachment import HubAttachment
+from streamlog.messaging.connection.mqtt.inbox import DeliveryInbox, MqttDelivery
+from streamlog.messaging.connection.mqtt.outbox import AcceptCallback, PublishOutbox
+from streamlog.messaging.connection.publisher import ChannelPublisher
+from streamlog.messaging.transport.decoded_message import DecodedMessage
+from streamlog.messaging.transport.hub_client import HubClient
+from streamlog.messaging.transport.hub_directory import CENTRAL_HUB
+from streamlog.messaging.v1 import hub_pb2 as pb
+from streamlog.messaging.v1.rows_pb2 import SessionRow
+from streamlog.messaging.waiting import is_temporary_error, retrying
+from streamlog.model.access.rules import QuotaKind
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.messaging.envelope import Envelope
+from streamlog.model.messaging.names import TOPIC_EXCHANGE, check_name
+from streamlog.serving.error_mapping import from_proto
+
+WILL_BYTES_MAX: Final = 256 << 10
+LEAVE_TIMEOUT_S: Final = 5.0
+FILTERS_AT_ONCE: Final = 100
+_STAGE_RECEIVING, _STAGE_RELEASED = 3, 4
+"""The later stages of a QoS 2 delivery. The first stage of any delivery is its QoS."""
+
+T = TypeVar("T")
+
+
+class LastWill(NamedTuple):
+    """An MQTT will. It is published if the connection is lost and the client stays away for the delay."""
+
+    envelope: Envelope
+    body: bytes
+    delay_s: int = 0
+
+
+class ConnectOptions(NamedTuple):
+    """The options of an MQTT CONNECT. rows.proto explains the fields."""
+
+    clean_start: bool = True
+    expiry_s: int = 0
+    receive_max: int = 100
+    will: LastWill | None = None
+
+
+class SubscribeOptions(NamedTuple):
+    """An MQTT subscription that a client asks for. Only the last word of its pattern may be `#`."""
+
+    pattern: str
+    group: str = ""
+    qos: int = 0
+    no_local: bool = False
+    retain_as_published: bool = False
+    retain_handling: int = 0
+    identifier: int = 0
+
+
+class HubConnectionListener(Protocol):
+    """The callbacks of an MQTT connection's adapter. They must not block or raise."""
+
+    def on_confirmed(self, numbers: range, refusal: StreamlogError | None) -> None:
+        """Handle the outcome of published messages: all destinations stored them, or one refused them."""
+
+    def on_deliveries_ready(self) -> None:
+        """Handle new deliveries: call `HubConnection.take_delivery` until it returns None or the output is full."""
+
+    def on_ending(self) -> None:
+        """Handle the end of the connection: call `HubConnection.leave` if the client has sent DISCONNECT.
+
+        Otherwise its will is published.
+        """
+
+
+class HubConnection:
+    """One MQTT connection's access to its session at a hub. Its methods raise StreamlogError."""
+
+    def __init__(
+        self,
+        session: VirtualHostOperations,
+        flow: FlowControl,
+        listener: HubConnectionListener,
+        on_end: Callable[[StreamlogError], None],
+    ) -> None:
+        self._guard = session.guard
+        self._vhost = session.vhost
+        self._core = session.core
+        self._flow = flow
+        self._attachment = HubAttachment(self._core, flow, self._guard.user)
+        self._listener: HubConnectionListener | None = listener
+        self._on_end = on_end
+        self._inbox = DeliveryInbox(self._core.hub_clients)
+        self.publisher = ChannelPublisher(session, flow, listener.on_confirmed)
+        self._outbox = self.publisher.outbox = PublishOutbox(self._core, self._attachment)
+        self.is_resumed = False
+        self._has_will = False
+        self._receive_max = 0
+        self.in_flight: dict[int, int] = {}
+        """The stage of each delivery that the adapter has taken, by its packet id."""
+
+    async def connect(self, client_id: str, options: ConnectOptions) -> None:
+        """Take over the session of a client id. Call `leave` even if this fails."""
+        check_name("client id", client_id)
+        guard = self._guard
+        unstored = self._core.destinations.unstored_bytes
+        row = SessionRow(vhost=self._vhost, user=guard.user, client_id=client_id, roles=guard.roles)
+        row.expiry_s = options.expiry_s
+        row.receive_max = options.receive_max
+        if will := options.will:
+            if will.envelope.exchange != TOPIC_EXCHANGE:
+                raise StreamlogError(Reason.INVALID_REQUEST, "a will cannot be sent to a queue")
+            self.publisher.authorize_and_route(will.envelope)
+            row.will, row.will_delay_s = will.envelope.serialize_record(will.body), will.delay_s
+            if (size := len(row.will)) > WILL_BYTES_MAX:
+                why = f"the will has {size:,} bytes, and the limit is {WILL_BYTES_MAX:,}"
+                raise StreamlogError(Reason.BATCH_TOO_LARGE, why)
+            guard.charge_quota(QuotaKind.PRODUCE, size)
+        await guard.wait_for_quota(QuotaKind.CALL, 1)
+        await self._core.destinations.changes.wait_until(lambda: unstored.may_take(guard.user))
+        self._has_will = bool(will)
+        self._receive_max = options.receive_max
+        self.is_resumed = await self._attachment.connect(self, row, clean_start=options.clean_start)
+
+    def leave(self, *, send_will: bool = False, expiry_s: int | None = None) -> None:
+        """Disconnect from the MQTT session, after all earlier operations have been sent.
+
+        The client's will is published only with `send_will`. Further calls do nothing.
+        """
+        self._listener = None
+        self._on_end = _ignore
+        self.publisher.confirm = _ignore
+        self.publisher.send_now()
+        last_copies = self._inbox.clear()
+        if self._attachment.detach(expiry_s, last_copies.central):
+            leave_fields = {
+                "send_will": send_will,
+                "expiry_s": expiry_s,
+                "last_copy": last_copies.central
+                if self._attachment.home_hub.hub == CENTRAL_HUB
+                else last_copies.other,
+            }
+            leave = partial(
+                self._attachment.submit, self._attachment.home_hub, None, leave=leave_fields
+            )
+            self._outbox.close(leave, has_will=send_will and self._has_will)
+
+    async def wait_until_disconnected(self) -> None:
+        """Wait for up to LEAVE_TIMEOUT_S until the hub has committed the disconnect that `leave` sent."""
+        await self._core.destinations.changes.wait_until(
+            lambda: not self._attachment.unanswered_bytes, LEAVE_TIMEOUT_S
+        )
+
+    # Publishing with QoS 2. `publisher` serves QoS 0 and 1.
+
+    def publish_exactly_once(
+        self, packet_id: int, envelope: Envelope, body: bytes, done: AcceptCallback
+    ) -> bool:
+        """Publish a message with QoS 2, and return whether it has any destination.
+
+        A message whose packet id is still in use is a duplicate, and is not published again.
+        """
+        self._attachment.check_connected()
+        try:
+            has_destination = bool(self.publisher.authorize_and_route(envelope))
+        except StreamlogError:
+            if self.is_resumed:  # An earlier attempt may hold the id, which the client will reuse.
+                self.release_packet_id(packet_id, _ignore)
+            raise
+        if packet_id not in self._outbox.pending_exactly_once:
+            self.publisher.send_now()
+            self._outbox.put_exactly_once(packet_id, record := envelope.serialize_record(body))
+            self._guard.charge_quota(QuotaKind.PRODUCE, len(record))
+            self._core.destinations.counters["published"] += 1
+            self._core.destinations.counters["unroutable"] += 0 if has_destination else 1
+        _, callbacks = self._outbox.pending_exactly_once[packet_id]
+        callbacks.append(done)
+        return has_destination
+
+    def release_packet_id(self, packet_id: int, done: Callable[[bool], None]) -> None:
+        """Handle a PUBREL: free a packet id, and pass `done` whether the id was in use."""
+        if (
+            packet_id in self._outbox.pending_exactly_once
+        ):  # A repeated Accept must not follow its release.
+            _, callbacks = self._outbox.pending_exactly_once[packet_id]
+            callbacks.append(lambda _: self.release_packet_id(packet_id, done))
+        else:
+            self._attachment.submit(
+                self._attachment.home_hub, lambda result: done(result.existed), release=packet_id
+            )
+
+    # Subscriptions.
+
+    async def subscribe(self, filters: Sequence[SubscribeOptions]) -> list[StreamlogError | None]:
+        """Subscribe to filters, and return each one's error or None.
+
+        The accepted subscriptions are then in effect on every node.
+        """
+
+        async def subscribe(subscription: SubscribeOptions) -> StreamlogError | None:
+            try:
+                check_name("share name", subscription.group)
+                self._guard.check_binding_key(subscription.pattern)
+                await retrying(partial(self._subscribe_one, subscription))
+            except StreamlogError as error:
+                if is_temporary_error(
+                    error
+                ):  # Clients never repeat a subscription that was refused.
+                    self.end(error)
+                return error.with_traceback(None)
+            return None
+
+        if any(each.group for each in filters):
+            try:
+                await self._attachment.ensure_guest_session(self)
+            except StreamlogError as error:
+                self.end(error)
+                return [error] * len(filters)
+        return await self._run_for_filters(filters, subscribe)
+
+    async def _subscribe_one(self, subscription: SubscribeOptions) -> None:
+        options = subscription._asdict()
+        hub_clients = self._core.hub_clients
+        to = self._hub_client_for(subscription)
+        subscribe = pb.Subscribe(
+            retain_handling=options.pop("retain_handling"), subscription=options
+        )
+        request = pb.ReadRetainedRequest(vhost=self._vhost, pattern=subscription.pattern)
+        result = await self._attachment.call(to, subscribe=subscribe)
+        position = 0
+        while result.is_early:
+            async with to.retained_fetch_slots:
+                page = await hub_clients[CENTRAL_HUB].call("ReadRetained", request, pb.RetainedPage)
+                page.position = position = position or page.position
+                subscribe.retained.CopyFrom(page)
+                result = await self._attachment.call(to, subscribe=subscribe)
+                request.after = page.after
+
+    def _hub_client_for(self, subscription: SubscribeOptions) -> HubClient:
+        return (
+            self._attachment.guest_hub
+            if subscription.group and self._attachment.guest_hub
+            else self._attachment.home_hub
+        )
+
+    async def unsubscribe(self, filters: Sequence[SubscribeOptions]) -> list[bool]:
+        """Unsubscribe, and return whether each subscription existed. Waiting messages still arrive."""
+        results = await self._run_for_filters(
+            filters,
+            lambda each: self._attachment.call(
+                self._hub_client_for(each),
+                unsubscribe={"pattern": each.pattern, "group": each.group},
+            ),
+        )
+        return [each.existed for each in results]
+
+    async def _run_for_filters(
+        self, filters: Sequence[SubscribeOptions], work: Callable[[SubscribeOptions], Awaitable[T]]
+    ) -> list[T]:
+        """Run `work` for each MQTT topic filter, in concurrent batches, and return the results in order.
+
+        A batch has at most one filter with wildcards, because such a filter may match many retained
+        messages.
+        """
+        results: list[T] = []
+        self.publisher.send_now()
+        while len(results) < len(filters):
+            together: dict[str, SubscribeOptions] = {}
+            for each in filters[len(results) : len(results) + FILTERS_AT_ONCE]:
+                if each.pattern in together:
+                    break
+                together[each.pattern] = each
+                if "#" in each.pattern or "*" in each.pattern:
+                    break
+            await self._guard.wait_for_quota(QuotaKind.CALL, len(together))
+            results += await asyncio.gather(*map(work, together.values()))
+        return results
+
+    # Deliveries.
+
+    def take_delivery(self) -> MqttDelivery | None:
+        """Return the next delivery, or None if the adapter must wait for `on_deliveries_ready`."""
+        while self._inbox.deliveries and self._flow.may_receive():
+            # Each of two hubs sends as many deliveries as the client can have in flight.
+            if (
+                self._attachment.guest_hub
+                and self._inbox.deliveries[0].qos
+                and len(self.in_flight) >= self._receive_max
+            ):
+                return None
+            message, qos, packet_id, *_ = delivery = self._inbox.take()
+            if qos:
+                self.in_flight[packet_id] = qos if message else _STAGE_RELEASED
+            if message is None:
+                return delivery
+            try:
+                self._guard.check_key("take from", message.envelope.routing_key)
+            except StreamlogError:
+                self.discard(packet_id)
+                continue
+            self._guard.charge_quota(QuotaKind.FETCH, message.size_bytes)
+            self._core.destinations.counters["delivered"] += 1
+            return delivery
+        return None
+
+    def is_expected_ack(self, packet_id: int, qos: int, *, completes: bool) -> bool:
+        """Return whether a client's PUBACK, PUBREC or PUBCOMP is the right reply to this delivery now.
+
+        Any of them is accepted for an unknown packet id.
+        """
+        if (stage := self.in_flight.get(packet_id)) is None:
+            return True
+        return (stage == 1) == (qos == 1) and not (completes and stage == 2)
+
+    def acknowledge(self, packet_id: int, qos: int) -> None:
+        """Complete a delivery after its PUBACK or PUBCOMP. For QoS 2, `mark_received` must come first."""
+        if self.in_flight.get(packet_id) == (1 if qos == 1 else _STAGE_RELEASED):
+            self._finish_delivery(packet_id, "acknowledged")
+
+    def discard(self, packet_id: int) -> None:
+        """Drop a delivery that the client cannot accept."""
+        if self.in_flight.get(packet_id) in (1, 2):
+            self._finish_delivery(packet_id, "rejected")
+
+    def _finish_delivery(self, packet_id: int, outcome: str) -> None:
+        del self.in_flight[packet_id]
+        self._core.destinations.counters[outcome] += 1
+        self._attachment.hub_of_packet_id(packet_id).submit(
+            pb.Operation(connection=self._attachment.connection_number, finish=packet_id)
+        )
+        if self._attachment.guest_hub and len(self.in_flight) == self._receive_max - 1:
+            asyncio.get_running_loop().call_soon(self.wake)
+
+    def mark_received(self, packet_id: int, done: Callable[[bool], None]) -> None:
+        """Handle a PUBREC, so that this QoS 2 delivery is never sent again.
+
+        `done` is called with whether the packet id is known. In a resumed session, an unknown id gets
+        no answer at all, because its delivery may be about to be repeated, and the client must still
+        recognize the id then.
+        """
+
+        def released(result: pb.Result) -> None:
+            self.in_flight[packet_id] = _STAGE_RELEASED
+            done(result.existed)
+
+        if (stage := self.in_flight.get(packet_id)) == 2:
+            self.in_flight[packet_id] = _STAGE_RECEIVING
+            self._attachment.submit(
+                self._attachment.hub_of_packet_id(packet_id), released, received=packet_id
+            )
+        elif stage == _STAGE_RELEASED or not (stage or self.is_resumed):
+            done(stage == _STAGE_RELEASED)
+
+    # Callbacks of the hub clients.
+
+    def on_notification(self, hub: int, notice: pb.Notice, message: DecodedMessage | None) -> None:
+        if message or notice.copy:
+            if not self._inbox.put(hub, notice, message):
+                self._core.destinations.counters["skipped"] += 1
+        elif notice.token:
+            self._outbox.on_exactly_once_result(notice)
+        else:
+            self.end(from_proto(notice.error))
+
+    def wake(self) -> None:
+        if self._listener and self._inbox.deliveries:
+            self._listener.on_deliveries_ready()
+
+    def on_notifications_lost(self, hub_client: HubClient) -> None:
+        self._attachment.request_ownership_check(hub_client)
+        if hub_client is self._attachment.home_hub:
+            self._outbox.resend_unanswered()
+
+    def end(self, error: StreamlogError) -> None:
+        on_end = self._on_end
+        if self._listener:
+            self._listener.on_ending()
+        on_end(error)
+
+
+def _ignore(*_: object) -> None:
+    pass

@@ -1,0 +1,109 @@
+"""Holds the deliveries that have reached a client's node, until its connection can take them."""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import Final, NamedTuple
+
+from streamlog.messaging.transport.decoded_message import DELIVERY_OVERHEAD_BYTES, DecodedMessage
+from streamlog.messaging.transport.hub_client import HubClients
+from streamlog.messaging.transport.hub_directory import CENTRAL_HUB
+from streamlog.messaging.v1 import hub_pb2 as pb
+
+INBOX_BYTES_MAX: Final = 32 << 20
+NODE_BYTES_MAX: Final = 128 << 20
+"""The size of all deliveries that may wait on a node. INBOX_BYTES_MAX applies to one connection.
+
+Above either limit, a client that is behind loses QoS 0 messages. The hub limits the other messages.
+"""
+BEHIND_BYTES: Final = 64 << 10
+"""The size of waiting deliveries above which a client counts as behind."""
+
+
+class MqttDelivery(NamedTuple):
+    """A message for one MQTT client. If `message` is None, only the PUBREL of this packet id is due."""
+
+    message: DecodedMessage | None
+    qos: int
+    packet_id: int
+    retain: bool
+    is_repeated: bool
+    identifiers: tuple[int, ...]
+    copy: int
+    is_central: bool
+
+
+class LastTakenDeliveries(NamedTuple):
+    """The row numbers of the last QoS 1 or 2 deliveries that an MQTT connection's adapter has taken.
+
+    One is for the central hub, and one for the other hub that the connection may use.
+    """
+
+    central: int
+    other: int
+    """A connection gets deliveries from at most one hub besides the central hub."""
+
+
+class DeliveryInbox:
+    """The deliveries that wait for one MQTT connection, in order."""
+
+    __slots__ = (
+        "_hub_clients",
+        "_last_central_delivery",
+        "_last_other_hub_delivery",
+        "_size_bytes",
+        "deliveries",
+    )
+
+    def __init__(self, hub_clients: HubClients) -> None:
+        self._hub_clients = hub_clients
+        self._size_bytes = 0
+        self._last_central_delivery = self._last_other_hub_delivery = 0
+        """The last copy from the central hub, and the last one from another hub."""
+        self.deliveries: deque[MqttDelivery] = deque()
+
+    def put(self, hub: int, notice: pb.Notice, message: DecodedMessage | None) -> bool:
+        """Add a delivery unless it is a duplicate. Return False if it was dropped for lack of room."""
+        if copy := notice.copy:
+            if copy <= (
+                self._last_central_delivery if hub == CENTRAL_HUB else self._last_other_hub_delivery
+            ):
+                return True
+            if hub == CENTRAL_HUB:
+                self._last_central_delivery = copy
+            else:
+                self._last_other_hub_delivery = copy
+        elif self._size_bytes > BEHIND_BYTES and (
+            self._size_bytes > INBOX_BYTES_MAX or self._hub_clients.untaken_bytes > NODE_BYTES_MAX
+        ):
+            return False
+        flags = notice.retain, notice.is_repeated, tuple(notice.identifiers[:])
+        self.deliveries.append(
+            MqttDelivery(message, notice.qos, notice.packet_id, *flags, copy, hub == CENTRAL_HUB)
+        )
+        if message:
+            self._size_bytes += DELIVERY_OVERHEAD_BYTES + message.size_bytes
+            self._hub_clients.untaken_bytes += message.add_delivery()
+        return True
+
+    def take(self) -> MqttDelivery:
+        """Remove the oldest delivery, which must exist."""
+        delivery = self.deliveries.popleft()
+        self._release_memory(delivery.message)
+        return delivery
+
+    def clear(self) -> LastTakenDeliveries:
+        """Drop all waiting deliveries, and return the numbers of the last ones that the adapter took."""
+        while self.deliveries:
+            delivery = self.deliveries.pop()
+            self._release_memory(delivery.message)
+            if delivery.copy and delivery.is_central:
+                self._last_central_delivery = delivery.copy - 1
+            elif delivery.copy:
+                self._last_other_hub_delivery = delivery.copy - 1
+        return LastTakenDeliveries(self._last_central_delivery, self._last_other_hub_delivery)
+
+    def _release_memory(self, message: DecodedMessage | None) -> None:
+        if message:
+            self._size_bytes -= DELIVERY_OVERHEAD_BYTES + message.size_bytes
+            self._hub_clients.untaken_bytes -= message.remove_delivery()

@@ -1,0 +1,297 @@
+"""Routes the messages of one channel, and reports when they are stored.
+
+Consecutive messages with the same destinations form a *publish batch*, which is sent and confirmed as
+one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field, replace
+from functools import partial
+from itertools import groupby
+from typing import Final
+
+from streamlog.messaging.catalog.router import CC_KEYS_MAX, DELAY, route_message
+from streamlog.messaging.connection.definitions import VirtualHostOperations
+from streamlog.messaging.connection.flow import FlowControl
+from streamlog.messaging.connection.mqtt.outbox import PublishOutbox
+from streamlog.messaging.guard import check_destination
+from streamlog.messaging.transport.destinations import destination_key
+from streamlog.messaging.transport.writers import BATCH_BYTES, BATCH_RECORDS, AtomicBatch, Refusals
+from streamlog.model.access.rules import QuotaKind
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.messaging import names
+from streamlog.model.messaging.arguments import check_expiration
+from streamlog.model.messaging.entries import HUB_KINDS, RETAINED, CatalogBinding
+from streamlog.model.messaging.envelope import ALREADY_EXPIRED, Envelope
+
+ROUTED_COPIES_PER_YIELD: Final = 100
+"""About this many copies of a batch's messages are routed in one turn of the event loop."""
+CACHED_ENVELOPE_BYTES_MAX: Final = 1 << 10
+"""The largest envelope that stays cached beyond one turn of the event loop, as no budget counts it."""
+
+
+@dataclass(slots=True)
+class _PublishBatch:
+    """Consecutive messages with the same destinations, which are sent and confirmed together."""
+
+    first_number: int
+    destinations: list[CatalogBinding]
+    records: list[bytes] = field(default_factory=list)
+    size_bytes: int = 0
+    unanswered: int = 1
+    """The number of destinations that have not answered, plus one until all were asked."""
+    refusals: dict[int, StreamlogError] = field(default_factory=dict)
+
+
+class ChannelPublisher:
+    """Routes and sends the messages that one channel publishes, and reports when they are stored.
+
+    Messages are numbered from 1. The callback `confirm` gets each number once, in any order.
+    """
+
+    def __init__(
+        self,
+        session: VirtualHostOperations,
+        flow: FlowControl,
+        confirm: Callable[[range, StreamlogError | None], None],
+    ) -> None:
+        self._session = session
+        self._core = session.core
+        self.confirm = confirm
+        self._flow = flow
+        self._loop = asyncio.get_running_loop()
+        self.published_count = self._unstored_batch_count = self._last_body_bytes = 0
+        self.outbox: PublishOutbox | None = None
+        """The outbox for messages to MQTT subscribers, if the publisher is itself an MQTT connection."""
+        self.reply_queue = ""
+        """The channel's address for direct replies, while it consumes them."""
+        self._open_batch: _PublishBatch | None = None
+        self._last_envelope: Envelope | None = None
+        """The previous message's envelope. Its routing is reused while `_routing_inputs` stays the same."""
+        self._routing_inputs: object = None
+        self._prepared_envelope = Envelope()
+        self._last_destinations = list[CatalogBinding]()
+
+    def publish(self, message: Envelope, body: bytes) -> bool:
+        """Send a message, and return whether it has a destination. Raises StreamlogError.
+
+        `FlowControl.may_publish` must have been true since the message arrived. The message is confirmed
+        only after this call has returned, even if it has no destination.
+        """
+        routing_inputs = (
+            self._core.mirror.version,
+            self._core.view.policy.identity_for_caches,
+            self.reply_queue,
+        )
+        if message is not self._last_envelope or routing_inputs != self._routing_inputs:
+            self._last_destinations, self._prepared_envelope = (
+                self.authorize_and_route(message),
+                self.prepare_envelope(message),
+            )
+            self._last_envelope = message
+            self._routing_inputs = routing_inputs
+        batch = self._open_batch
+        if (
+            batch is None
+            or batch.destinations != self._last_destinations
+            or batch.size_bytes >= BATCH_BYTES
+            or len(batch.records) >= BATCH_RECORDS
+        ):
+            if batch is None:
+                self._loop.call_soon(self.send_now)
+            else:
+                self._send_batch(batch)
+            batch = self._open_batch = _PublishBatch(
+                self.published_count + 1, self._last_destinations
+            )
+            self._unstored_batch_count += 1
+        batch.records.append(data := self._prepared_envelope.serialize_record(body))
+        batch.size_bytes += len(data)
+        self._last_body_bytes = len(body)
+        self.published_count += 1
+        return bool(self._last_destinations)
+
+    async def publish_repeated(self, message: Envelope, body: bytes) -> bool:
+        """Publish a message that a client is sending again because a destination refused it before.
+
+        The destinations that have lately refused messages are tried first. If one refuses again, its
+        error is raised, so that the other destinations do not get another duplicate. Return whether the
+        message has a destination.
+        """
+        destinations = self._core.destinations
+        guard = self._session.guard
+        routes = self.authorize_and_route(message)
+        first = [to for to in routes if destination_key(to) in destinations.last_refusal_ms]
+        if not first or (len(routes) == 1 and routes[0].kind != RETAINED):
+            return self.publish(message, body)
+        self.send_now()
+        records = [self.prepare_envelope(message).serialize_record(body)]
+        guard.charge_quota(QuotaKind.PRODUCE, len(records[0]))
+        for to in sorted(
+            first, key=lambda each: -destinations.last_refusal_ms[destination_key(each)]
+        ):
+            check_destination(self._core.view, to)
+            outbox = self.outbox if to.kind in HUB_KINDS else None
+            storing = (
+                outbox.store_repeated(to, records)
+                if outbox
+                else destinations.store(to, records, guard.user)
+            )
+            if refusals := await storing:
+                raise refusals[0]
+        self.published_count = self.published_count + 1
+        self._unstored_batch_count = self._unstored_batch_count + 1
+        self._open_batch = _PublishBatch(
+            self.published_count, [to for to in routes if to not in first], records
+        )
+        self._loop.call_soon(self.send_now)
+        return True
+
+    async def publish_atomically(self, messages: Sequence[tuple[Envelope, bytes]]) -> None:
+        """Publish a batch so that each queue stores either all of the messages routed to it, or none.
+
+        The whole batch is confirmed under one number. The caller limits the size of the batch. If this
+        raises StreamlogError, nothing was sent.
+        """
+        shares = dict[CatalogBinding, AtomicBatch]()
+        size_bytes = 0
+        unroutable = 0
+        for count, (message, body) in enumerate(messages, 1):
+            routes = self.authorize_and_route(message)
+            data = self.prepare_envelope(message).serialize_record(body)
+            size_bytes += len(data)
+            if not routes:
+                unroutable += 1
+            for to in routes:
+                check_destination(self._core.view, to)
+                shares.setdefault(to.destination_only(), AtomicBatch()).append(data)
+            if not count % max(1, ROUTED_COPIES_PER_YIELD // (1 + len(shares))):
+                await asyncio.sleep(0)
+        self.send_now()
+        destinations = self._core.destinations
+        guard = self._session.guard
+        destinations.counters.update(published=len(messages), unroutable=unroutable)
+        guard.charge_quota(QuotaKind.PRODUCE, size_bytes)
+        self.published_count = self.published_count + 1
+        self._unstored_batch_count = self._unstored_batch_count + 1
+        batch = _PublishBatch(self.published_count, [], [b""], unanswered=len(shares) + 1)
+
+        def done(refusals: Refusals) -> None:
+            self._on_stored(batch, refusals and {0: refusals[min(refusals)]})
+            destinations.changes.notify_soon()
+
+        for to, share in shares.items():
+            batch.size_bytes += destinations.put(to, share, guard.user, done)
+        self._flow.add_unstored_bytes(batch.size_bytes)
+        self._loop.call_soon(done, dict[int, StreamlogError]())
+
+    async def wait_until_stored(self) -> None:
+        """Wait until all messages so far are confirmed or refused."""
+        await self._core.destinations.changes.wait_until(lambda: not self._unstored_batch_count)
+
+    def check(self, message: Envelope) -> None:
+        """Raise the StreamlogError that `publish` would raise, without sending anything."""
+        self.authorize_and_route(message)
+        self.prepare_envelope(message)
+
+    def authorize_and_route(self, message: Envelope) -> list[CatalogBinding]:
+        """Return a message's destinations. Raises StreamlogError unless the client may publish it."""
+        topology = self._core.mirror.topology
+        vhost = self._session.vhost
+        guard = self._session.guard
+        if message.exchange:
+            guard.check_message(topology, message)
+            if topology.require_exchange(vhost, message.exchange).internal:
+                why = f"cannot publish to internal exchange {message.exchange!r} in vhost {vhost!r}"
+                raise StreamlogError(Reason.RESOURCE_RESERVED, why)
+        else:
+            names.check_not_native(message.routing_key)
+        destinations = route_message(topology, vhost, message, message.exchange)
+        for to in destinations:
+            # An address for direct replies is a secret, and whoever knows it may use it.
+            if guard.user and not to.source and not names.node_of_reply_queue(to.destination):
+                guard.check("send to", to.kind, to.destination)
+        if message.properties.get("delay_ms") and (destinations or message.exchange):
+            return [CatalogBinding(vhost, "", DELAY, names.delay_queue_name(guard.user))]
+        return destinations
+
+    def prepare_envelope(self, message: Envelope) -> Envelope:
+        """Validate an envelope, and return the form in which consumers get it."""
+        properties = message.properties
+        headers = message.headers or {}
+        if (ttl := properties.get("expiration", ALREADY_EXPIRED)) != ALREADY_EXPIRED:
+            check_expiration(ttl)
+        for name in ("CC", "BCC") if headers else ():
+            if not isinstance(keys := headers.get(name, []), list) or len(keys) > CC_KEYS_MAX:
+                why = f"invalid message: {name} must be an array of at most {CC_KEYS_MAX} keys"
+                raise StreamlogError(Reason.INVALID_REQUEST, why)
+        if "BCC" in headers:
+            message = replace(message, headers={k: v for k, v in headers.items() if k != "BCC"})
+        if properties.get("reply_to") != names.DIRECT_REPLY_TO:
+            return message
+        if not self.reply_queue:
+            why = f"fast reply consumer does not exist: first consume from {names.DIRECT_REPLY_TO}"
+            raise StreamlogError(Reason.INVALID_REQUEST, why)
+        return replace(message, properties={**properties, "reply_to": self.reply_queue})
+
+    def send_now(self) -> None:
+        """Send the buffered messages now, instead of at the end of the event loop's turn."""
+        batch = self._open_batch
+        self._open_batch = None
+        if batch is None:
+            return
+        if (
+            len(batch.records[-1]) - self._last_body_bytes > CACHED_ENVELOPE_BYTES_MAX
+            or len(self._last_destinations) > ROUTED_COPIES_PER_YIELD
+            or self._last_envelope
+            is not self._prepared_envelope  # The record lacks the header BCC.
+        ):
+            self._last_envelope, self._prepared_envelope, self._last_destinations = (
+                None,
+                Envelope(),
+                [],
+            )
+        self._send_batch(batch)
+
+    def _send_batch(self, batch: _PublishBatch) -> None:
+        destinations = self._core.destinations
+        guard = self._session.guard
+        count = len(batch.records)
+        destinations.counters["published"] += count
+        destinations.counters["unroutable"] += 0 if batch.destinations else count
+        guard.charge_quota(QuotaKind.PRODUCE, batch.size_bytes)
+        batch.size_bytes, done, hubs = 0, partial(self._on_stored, batch), []
+        for to in batch.destinations:
+            if self.outbox and to.kind in HUB_KINDS:
+                hubs.append(to)
+                continue
+            try:
+                check_destination(self._core.view, to)
+            except StreamlogError as error:
+                batch.refusals = dict.fromkeys(range(count), error)
+                destinations.report_refusal(to, count, error)
+            else:
+                batch.unanswered += 1
+                batch.size_bytes += destinations.put(to, batch.records, guard.user, done)
+        if self.outbox and hubs:
+            batch.unanswered += 1
+            self.outbox.put(hubs, batch.records, done)
+        self._flow.add_unstored_bytes(batch.size_bytes)
+        done({})
+        if not batch.unanswered:
+            destinations.changes.notify()
+
+    def _on_stored(self, batch: _PublishBatch, refusals: Refusals) -> None:
+        batch.refusals |= refusals
+        batch.unanswered -= 1
+        if batch.unanswered:
+            return
+        self._unstored_batch_count -= 1
+        self._flow.add_unstored_bytes(-batch.size_bytes)
+        first = batch.first_number
+        for error, indexes in groupby(range(len(batch.records)), batch.refusals.get):
+            numbers = range(first, first := first + len(list(indexes)))
+            self.confirm(numbers, error)

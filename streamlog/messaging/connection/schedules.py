@@ -1,0 +1,141 @@
+"""Schedules messages under numbers by which they can be cancelled.
+
+They wait in the same schedule as their user's delayed messages (`streamlog.messaging.hosts.delays`). A
+message's id in that schedule consists of its number and its address. So no node has to remember a
+number, and a permission for one address cannot cancel the messages for another.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from dataclasses import replace
+from functools import partial
+from hashlib import sha256
+from typing import Final
+
+from streamlog.messaging.catalog.router import DELAY
+from streamlog.messaging.connection.definitions import VirtualHostOperations
+from streamlog.messaging.connection.endpoints import ImplicitDestinations
+from streamlog.messaging.connection.flow import FlowControl
+from streamlog.messaging.connection.publisher import ChannelPublisher
+from streamlog.messaging.waiting import retrying
+from streamlog.model.access.rules import QuotaKind
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.messaging import names
+from streamlog.model.messaging.addresses import Address
+from streamlog.model.messaging.entries import CatalogBinding
+from streamlog.model.messaging.envelope import Envelope
+from streamlog.v1.record_pb2 import Record
+
+SCHEDULED_MAX: Final = 5_000
+"""The most messages that one call schedules or cancels."""
+STEP_MESSAGES: Final = 100
+_NUMBER_BITS: Final = 52
+"""The random bits in a scheduled message's number.
+
+Such a number is above every real sequence number, and is still exact as a floating-point number.
+"""
+
+
+class MessageScheduler:
+    """Schedules and cancels messages for one Service Bus connection. Its methods raise StreamlogError."""
+
+    def __init__(self, session: VirtualHostOperations, flow: FlowControl) -> None:
+        self._core = session.core
+        self._guard = session.guard
+        self._vhost = session.vhost
+        self._flow = flow
+        self._implicit_destinations = ImplicitDestinations(session)
+        self._publisher = ChannelPublisher(session, flow, lambda *_: None)
+        self._delay_queue = names.delay_queue_name(self._guard.user)
+
+    async def schedule(self, messages: Sequence[tuple[Envelope, bytes]]) -> list[int]:
+        """Schedule each message for after its `delay_ms`, and return the numbers for cancelling them.
+
+        If one message is refused, the others are cancelled unless they are already due.
+        """
+        _check_count(len(messages))
+        addresses = [Address(each.exchange, each.routing_key) for each, _ in messages]
+        for address in dict.fromkeys(addresses):
+            await self._implicit_destinations.prepare(address, is_delayed=True)
+        await self._flow.wait_until_may_publish()
+        numbers = [
+            1 << _NUMBER_BITS | self._core.random.getrandbits(_NUMBER_BITS) for _ in messages
+        ]
+        ids = list(map(_schedule_id, addresses, numbers))
+        records = list[bytes]()
+        for id_, (message, body) in zip(ids, messages, strict=True):
+            records.append(self._scheduled_record(id_, message, body))
+            if not len(records) % STEP_MESSAGES:
+                await asyncio.sleep(0)
+        self._guard.charge_quota(QuotaKind.PRODUCE, sum(map(len, records)))
+        self._core.destinations.counters["published"] += len(records)
+        to = CatalogBinding(self._vhost, "", DELAY, self._delay_queue)
+        destinations = self._core.destinations
+        for at in range(0, len(records), STEP_MESSAGES):
+            if refusals := await destinations.store(
+                to, records[at : at + STEP_MESSAGES], self._guard.user
+            ):
+                await self._cancel_in_queue(self._delay_queue, ids[: at + STEP_MESSAGES])
+                raise refusals[min(refusals)]
+        return numbers
+
+    def _scheduled_record(self, id_: str, message: Envelope, body: bytes) -> bytes:
+        self._publisher.authorize_and_route(message)
+        delay = {"delay_ms": max(1, message.properties.get("delay_ms", 0))}
+        message = self._publisher.prepare_envelope(
+            replace(message, properties=message.properties | delay)
+        )
+        return message.serialize_record(body) + Record(record_id=id_.encode()).SerializeToString()
+
+    async def cancel(self, address: Address, numbers: Sequence[int]) -> list[bool]:
+        """Cancel scheduled messages by their numbers, whichever user has scheduled them.
+
+        Return for each number whether its message is cancelled. The caller needs the permission to send
+        to the address. A repeated call gives the same result for five minutes.
+        """
+        _check_count(len(numbers))
+        await self._implicit_destinations.prepare(address._replace(creates_queue=False))
+        queues = [
+            name
+            for vhost, name in self._core.mirror.topology.queues
+            if name.startswith(names.DELAY_PREFIX) and vhost == self._vhost
+        ]
+        ids = [_schedule_id(address, each) for each in numbers]
+        cancelled = set[str]()
+        for queue in sorted(queues, key=lambda name: name != self._delay_queue):
+            if left := [each for each in ids if each not in cancelled]:
+                await self._guard.wait_for_quota(QuotaKind.CALL, 1)
+                cancelled |= await self._cancel_in_queue(queue, left)
+        return [each in cancelled for each in ids]
+
+    async def _cancel_in_queue(self, queue: str, ids: Sequence[str]) -> set[str]:
+        topic = names.stored_name(self._vhost, queue)
+        cancelled = set[str]()
+        errors = []
+
+        async def cancel(id_: str) -> None:
+            try:
+                if await retrying(partial(self._core.cancel_scheduled, topic, id_)):
+                    cancelled.add(id_)
+            except StreamlogError as error:
+                if error.reason is not Reason.UNKNOWN_TOPIC:
+                    errors.append(error)
+
+        for at in range(0, len(ids), STEP_MESSAGES):
+            await asyncio.gather(*map(cancel, ids[at : at + STEP_MESSAGES]))
+            if errors:
+                raise errors[0]
+        return cancelled
+
+
+def _schedule_id(address: Address, number: int) -> str:
+    address_text = ascii((address.exchange, address.key))
+    return f"{number:d}.{sha256(address_text.encode()).hexdigest()[:32]}"
+
+
+def _check_count(count: int) -> None:
+    if count > SCHEDULED_MAX:
+        why = f"the request names {count:,} scheduled messages, and the limit is {SCHEDULED_MAX:,}"
+        raise StreamlogError(Reason.INVALID_REQUEST, why)

@@ -1,0 +1,146 @@
+"""Collects the entries of one reply, and waits for new entries of several streams.
+
+Invariant: a reply has all entries that were asked for, or the read fails.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Final, Literal
+
+from streamlog.messaging.connection.streams.streams import RedisStreams
+from streamlog.messaging.core import MessagingCore
+from streamlog.messaging.guard import AccessGuard
+from streamlog.messaging.transport.stream import StreamBounds, TopicStream
+from streamlog.messaging.transport.stream_entries import (
+    FIRST_ID,
+    EntryId,
+    StreamEntry,
+    record_to_fields,
+)
+from streamlog.messaging.waiting import wait_for_first
+from streamlog.model.access.rules import QuotaKind
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.v1.record_pb2 import Record
+
+REPLY_BYTES_MAX: Final = 32 << 20
+"""The size limit of a reply that has more than one entry."""
+ITEM_OVERHEAD_BYTES: Final = 100
+"""Each id, name and value counts as this much more than its length."""
+RESERVE_STEP_BYTES: Final = 256 << 10
+STREAMS_MAX: Final = 1_000
+"""The most streams that one command reads."""
+LATE_END_MS: Final = 20
+"""If finding a stream's end takes longer than this, as in an election, `$` is resolved by the clock."""
+
+
+@dataclass(slots=True)
+class StreamCursor:
+    """A reader's position in a stream, which need not exist yet."""
+
+    key: bytes
+    after: EntryId | Literal["end", "last"]
+    stream: TopicStream | None = None
+    searched_to: int = 0
+    """The offset below which `stream` has no more entries for the reader."""
+
+
+class StreamReplyReader:
+    """Reads the stream entries for the reply to one Redis command.
+
+    The callback `hold` reserves memory for the reply, and may raise StreamlogError.
+    """
+
+    def __init__(
+        self,
+        core: MessagingCore,
+        streams: RedisStreams,
+        guard: AccessGuard,
+        hold: Callable[[int], None],
+    ) -> None:
+        self._core = core
+        self._streams = streams
+        self._guard = guard
+        self._reserve_memory = hold
+        self.reserved_bytes = self._reply_bytes = self._entry_count = 0
+        self._command_arrived_ms = core.clock.wall_ms()
+
+    async def read_entries(
+        self, stream: TopicStream, bounds: StreamBounds, count: int, *, backwards: bool = False
+    ) -> list[StreamEntry]:
+        """Return up to `count` entries, or all if it is 0. Raises StreamlogError."""
+        found = list[StreamEntry]()
+        read_bytes = 0
+
+        def take(at: EntryId, record: Record) -> bool:
+            nonlocal read_bytes
+            found.append(StreamEntry(at, fields := record_to_fields(record)))
+            read_bytes += (size_bytes := sum(map(len, fields)))
+            self._account_for_entry(size_bytes + ITEM_OVERHEAD_BYTES * (len(fields) + 1))
+            return len(found) == count
+
+        try:
+            await stream.scan(bounds, take, backwards=backwards)
+        finally:
+            self._guard.charge_quota(QuotaKind.FETCH, read_bytes)
+        return found
+
+    def _account_for_entry(self, size_bytes: int) -> None:
+        self._reply_bytes += size_bytes
+        if self._reply_bytes > REPLY_BYTES_MAX and self._entry_count:
+            why = f"the reply would exceed {REPLY_BYTES_MAX >> 20} MiB; use COUNT to ask for"
+            raise StreamlogError(
+                Reason.INVALID_REQUEST, f"{why} at most {self._entry_count} entries"
+            )
+        self._entry_count += 1
+        if (unheld := self._reply_bytes - self.reserved_bytes) > RESERVE_STEP_BYTES:
+            self._reserve_memory(unheld)
+            self.reserved_bytes += unheld
+
+    async def read_after_cursors(
+        self, cursors: Sequence[StreamCursor], count: int
+    ) -> list[tuple[bytes, list[StreamEntry]]]:
+        """Return the entries after the cursors, by key. If there are none, call `wait_for_entries`."""
+        found = [(each.key, await self._read_after_cursor(each, count)) for each in cursors]
+        return [(key, entries) for key, entries in found if entries]
+
+    async def _read_after_cursor(self, cursor: StreamCursor, count: int) -> list[StreamEntry]:
+        before = cursor.stream
+        after = cursor.after
+        found = list[StreamEntry]()
+        cursor.after = FIRST_ID if isinstance(after, str) else after
+        cursor.stream = stream = await self._streams.find(cursor.key, "take from")
+        if stream is None:
+            return found
+        if before is None or before.partition != stream.partition:
+            cursor.searched_to = 0
+        try:
+            bounds = await stream.read_bounds()
+            is_late = self._core.clock.wall_ms() > self._command_arrived_ms + LATE_END_MS
+            if after == "end" and is_late and stream.has_append_times:
+                after = EntryId(self._command_arrived_ms + 1, 0).plus(-1)
+            if after == "last":
+                found = await self.read_entries(stream, bounds, 1, backwards=True)
+            elif after != "end":
+                start = max(
+                    await stream.first_offset_from_id(after.plus(1), bounds), cursor.searched_to
+                )
+                found = await self.read_entries(stream, bounds._replace(start=start), count)
+            cursor.searched_to = bounds.end
+        except StreamlogError as error:
+            if error.reason is not Reason.UNKNOWN_TOPIC:
+                raise
+        return found
+
+    async def wait_for_entries(self, cursors: Sequence[StreamCursor]) -> list[StreamCursor]:
+        """Wait until some of the cursors may have new entries, and return those cursors."""
+        return await wait_for_first(self._core.tasks, self._wait_for_cursor, cursors)
+
+    async def _wait_for_cursor(self, cursor: StreamCursor) -> None:
+        if cursor.stream is not None:
+            with suppress(StreamlogError):  # The next read reports it.
+                await cursor.stream.wait_until_beyond(cursor.searched_to)
+        while not self._streams.exists(cursor.key):
+            await self._core.view.wait_for_change()

@@ -1,0 +1,248 @@
+"""Gives one session its streams, under its user's permissions and quotas.
+
+A stream has the ACLs of its topic. Trimming needs the permission to delete, as in every protocol.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Final
+
+from streamlog.cluster.metadata.checks import TOPIC_NAME_CHARACTERS_MAX
+from streamlog.cluster.metadata.state import Topic
+from streamlog.messaging.connection.flow import FlowControl
+from streamlog.messaging.connection.streams.names import stream_topic_name
+from streamlog.messaging.connection.streams.part import StreamCommitPart
+from streamlog.messaging.connection.transaction import CommitBundle
+from streamlog.messaging.core import MessagingCore
+from streamlog.messaging.guard import AccessGuard
+from streamlog.messaging.hosts.storage import NEW_TOPIC_TIMEOUT_MS
+from streamlog.messaging.transport.destinations import MESSAGE_OVERHEAD_BYTES
+from streamlog.messaging.transport.stream import StreamTrim, TopicStream
+from streamlog.messaging.transport.stream_entries import FIELDS_MAX, fields_to_record
+from streamlog.messaging.transport.stream_writer import AddResult, PendingAddition
+from streamlog.messaging.waiting import retrying
+from streamlog.model.access.rules import QuotaKind
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.messaging.entries import TOPIC
+from streamlog.model.messaging.values import to_text
+from streamlog.model.settings.topic import STREAM_PURPOSE, TopicConfig
+from streamlog.partitions.append import writable_config
+from streamlog.partitions.keys import missing_key_error
+from streamlog.v1.record_pb2 import Record
+
+AUDITED_TRIMS_MAX: Final = 1_000
+"""The most streams for which a session remembers that it has audited an XADD with a trim."""
+
+
+class RedisStreams:
+    """Finds, creates, deletes and changes streams. The coroutines raise StreamlogError."""
+
+    def __init__(
+        self, core: MessagingCore, vhost: str, guard: AccessGuard, flow: FlowControl
+    ) -> None:
+        self._core = core
+        self._vhost = vhost
+        self._guard = guard
+        self._flow = flow
+        self._audited_topic_ids: set[int] = set()
+
+    def topic_name(self, key: bytes) -> str:
+        """Return the name of a stream's topic, which need not exist."""
+        return stream_topic_name(self._vhost, key)
+
+    def exists(self, key: bytes) -> bool:
+        """Return whether this node's metadata has the topic of a stream. No permission is checked."""
+        return self._core.view.topic(stream_topic_name(self._vhost, key)) is not None
+
+    def check_visible(self, key: bytes) -> None:
+        """Raise PERMISSION_DENIED unless the user may describe the key's topic."""
+        self.check_permission("look at", key)
+
+    def check_permission(self, verb: str, key: bytes) -> None:
+        """Raise PERMISSION_DENIED unless the user may do `verb`, such as "send to", with a stream."""
+        if self._guard.user:
+            name = stream_topic_name(self._vhost, key)
+            text = to_text(key[:TOPIC_NAME_CHARACTERS_MAX])
+            self._guard.check(verb, TOPIC, name, "" if name == text else f"the stream {text!r}")
+
+    async def exists_in_latest_metadata(self, key: bytes) -> bool:
+        """Return whether the key's topic exists according to the controllers' latest metadata."""
+        await retrying(self._core.cluster.operations.fetch_current_metadata)
+        return self.exists(key)
+
+    async def find(self, key: bytes, verb: str) -> TopicStream | None:
+        """Check that the user may do `verb` with a stream, and return the stream, or None if missing."""
+        topic = await self._find_topic(key, verb)
+        return self._as_stream(topic) if topic else None
+
+    async def _find_topic(self, key: bytes, verb: str) -> Topic | None:
+        name = stream_topic_name(self._vhost, key)
+        view = self._core.view
+        self.check_permission(verb, key)
+        if view.topic(name) is None:  # Another node may just have created it.
+            await retrying(self._core.cluster.operations.fetch_current_metadata)
+        return view.topic(name)
+
+    def _as_stream(self, topic: Topic) -> TopicStream:
+        if (count := len(topic.partitions)) > 1:
+            why = f"topic {topic.name} has {count} partitions, but a stream needs a topic with one"
+            raise StreamlogError(Reason.INVALID_REQUEST, why)
+        return TopicStream(topic, self._core.topic_access)
+
+    async def create(self, key: bytes) -> TopicStream:
+        """Return a stream, after creating it if it does not exist."""
+        name = stream_topic_name(self._vhost, key)
+        cluster = self._core.cluster
+        if len(name) > TOPIC_NAME_CHARACTERS_MAX:
+            why = f"the key is too long for a stream: the name of its topic, {name[:40]}...,"
+            why += f" may have at most {TOPIC_NAME_CHARACTERS_MAX} characters"
+            raise StreamlogError(Reason.INVALID_TOPIC_NAME, why)
+        if cluster.view.topic(name) is None:
+            self.check_permission("declare", key)
+            create = partial(cluster.create_topic, name, partition_count=1, user=self._guard.user)
+            settings = cluster.view.settings_for_purpose(STREAM_PURPOSE) | {
+                "message.timestamp.type": "append"
+            }
+            create = partial(create, overrides=settings)
+            await self._change_and_audit("CreateTopic", name, create, Reason.TOPIC_EXISTS)
+        return self._as_stream(await cluster.wait_for_topic(name, NEW_TOPIC_TIMEOUT_MS))
+
+    async def find_deletable(self, key: bytes) -> Topic | None:
+        """Check that a stream may be deleted, and return its topic, or None if it does not exist.
+
+        Raises StreamlogError if the user lacks the permission, or the topic was not created as a
+        stream.
+        """
+        topic = await self._find_topic(key, "delete")
+        if topic and self._core.view.purpose_of(topic) != STREAM_PURPOSE:
+            why = f"topic {topic.name} was not created as a stream; use `streamlog topic delete`"
+            raise StreamlogError(Reason.INVALID_REQUEST, why)
+        return topic
+
+    async def delete(self, key: bytes) -> bool:
+        """Delete a stream's topic, and return whether it existed."""
+        if (topic := await self.find_deletable(key)) is None:
+            return False
+        delete = partial(self._core.cluster.delete_topic, topic.name, topic_id=topic.topic_id)
+        await self._change_and_audit("DeleteTopic", topic.name, delete, Reason.UNKNOWN_TOPIC)
+        # A node that did not know of the deletion would add the next entries to the deleted topic.
+        await self._core.cluster.await_metadata(self._core.view.metadata_offset)
+        return True
+
+    async def _change_and_audit(
+        self, method: str, name: str, attempt: Callable[[], Awaitable[object]], harmless: Reason
+    ) -> None:
+        await self._guard.wait_for_quota(QuotaKind.CHANGE, 1)
+        outcome = "CANCELLED"
+        try:
+            await retrying(attempt)
+            outcome = "OK"
+        except StreamlogError as error:
+            outcome = error.reason.name
+            if error.reason is not harmless:
+                raise
+        finally:
+            self._guard.audit(method, {"name": name}, outcome)
+
+    async def trim(self, stream: TopicStream, trim: StreamTrim) -> int:
+        """Remove a stream's oldest entries, and return their number."""
+        self._guard.check("delete", TOPIC, name := stream.topic.name)
+        stream.check_trim(trim)
+        bounds = await stream.read_bounds()
+        if (start := await stream.start_after_trim(trim, bounds)) == bounds.start:
+            return 0
+        count = await stream.length(bounds._replace(end=start))
+        remove = partial(stream.remove_below, start)
+        await self._change_and_audit("TrimStream", name, remove, Reason.UNKNOWN_TOPIC)
+        return count
+
+    async def add(
+        self,
+        key: bytes,
+        stream: TopicStream | None,
+        fields: Sequence[bytes],
+        trim: StreamTrim | None,
+        *,
+        may_create: bool,
+        bundle: CommitBundle | None = None,
+    ) -> asyncio.Future[AddResult]:
+        """Validate the entry of an XADD and queue it. Return a future for its id, or for an error.
+
+        `stream` is the result of `find` with the verb "send to". If that is None, the stream is
+        created. `may_create` says whether the stream is also created again if it is deleted before the
+        entry is stored. With a `bundle`, the entry only joins that transaction, and the future
+        completes if the transaction commits.
+        """
+        guard = self._guard
+        flow = self._flow
+        core = self._core
+        name = stream_topic_name(self._vhost, key)
+        config = writable_config(stream.topic) if stream else TopicConfig()
+        record = _checked_record(name, config, fields)
+        if trim is not None:
+            self.check_permission("delete", key)
+        stream = stream or await self.create(key)
+        topic = stream.topic
+        size_bytes = record.ByteSize()
+        if topic.config.validates_schemas:
+            await retrying(partial(core.topic_access.check_schemas, topic, [record], "the entry"))
+        if trim is not None:
+            stream.check_trim(trim)
+            self._audit_trimming(topic)
+        if not flow.may_publish:
+            await flow.wait_until_may_publish()
+        added: asyncio.Future[AddResult] = asyncio.get_running_loop().create_future()
+        create = partial(self.create, key) if may_create else None
+        if bundle:
+            part = bundle.get_or_add_part(partial(StreamCommitPart, core, stream), topic.topic_id)
+            part.additions.append(
+                PendingAddition(record, size_bytes, trim, create, added.set_result)
+            )
+            part.results.append(added)
+            bundle.charge(size_bytes)
+            return added
+        held_bytes = size_bytes + MESSAGE_OVERHEAD_BYTES
+
+        def done(result: AddResult) -> None:
+            flow.add_unstored_bytes(-held_bytes)
+            core.destinations.unstored_bytes.release(guard.user, held_bytes)
+            core.destinations.changes.notify_soon()
+            with suppress(asyncio.InvalidStateError):  # The connection has ended.
+                added.set_result(result)
+
+        guard.charge_quota(QuotaKind.PRODUCE, size_bytes)
+        flow.add_unstored_bytes(held_bytes)
+        core.destinations.unstored_bytes.take(guard.user, held_bytes)
+        core.destinations.stream_writer(stream).add(
+            PendingAddition(record, size_bytes, trim, create, done)
+        )
+        return added
+
+    def _audit_trimming(self, topic: Topic) -> None:
+        """Write an XADD that trims a stream to the audit log, but only once for each stream and session.
+
+        Programs send the same trim option with every XADD.
+        """
+        if topic.topic_id not in self._audited_topic_ids:
+            if len(self._audited_topic_ids) >= AUDITED_TRIMS_MAX:
+                self._audited_topic_ids.clear()
+            self._audited_topic_ids.add(topic.topic_id)
+            self._guard.audit("TrimStream", {"name": topic.name}, "OK")
+
+
+def _checked_record(topic: str, config: TopicConfig, fields: Sequence[bytes]) -> Record:
+    if len(fields) > 2 * FIELDS_MAX:
+        why = f"the entry has {len(fields) // 2:,} fields, and the limit is {FIELDS_MAX:,}"
+        raise StreamlogError(Reason.INVALID_REQUEST, why)
+    limit = config.max_batch_bytes
+    size = sum(map(len, fields))
+    if size > limit or (size := (record := fields_to_record(fields)).ByteSize()) > limit:
+        why = f"the entry takes {size:,} bytes, but max.batch.bytes of topic {topic} is {limit:,}"
+        raise StreamlogError(Reason.BATCH_TOO_LARGE, why)
+    if config.is_compacted and not record.key:
+        raise missing_key_error(topic, "an entry without the field 'key'")
+    return record

@@ -1,0 +1,271 @@
+"""Connects one node to each hub, across the hub's failovers.
+
+The operations of all clients travel in order, in one batch at a time, which a hub applies once. A
+second call polls for the hub's notifications.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
+from functools import partial
+from itertools import islice
+from typing import Any, Final, Protocol
+
+from replication.ports import Clock
+from replication.tasks import TaskOwner
+from streamlog.messaging.catalog.leader import LEASE_LAPSED_S, MEMBER_TIMEOUT_S
+from streamlog.messaging.catalog.mirror import CatalogMirror
+from streamlog.messaging.transport.decoded_message import DecodedMessage
+from streamlog.messaging.transport.hub_directory import HubDirectory
+from streamlog.messaging.transport.writers import BATCH_BYTES, BATCH_RECORDS, Refusals
+from streamlog.messaging.v1 import hub_pb2 as pb
+from streamlog.messaging.waiting import retrying
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.messaging.entries import RETAINED, CatalogBinding
+from streamlog.partitions.leader_calls import (
+    PartitionLeaderCalls,
+    ResponseT,
+    leader_unavailable_error,
+)
+from streamlog.queues.v1.owner_pb2 import Owner
+from streamlog.serving.error_mapping import from_proto
+
+RETRY_S: Final = 0.05
+RETAINED_FETCHES_MAX: Final = 64
+"""How many pages of retained messages a node passes from the central hub to another at a time."""
+CLEANUP_TIMEOUT_S: Final = 3 * LEASE_LAPSED_S
+"""How long a node waits for a hub to clean up after deleted users. This is enough for a failover."""
+_EMPTY_RESULT: Final = pb.Result()
+
+ResultCallback = Callable[[pb.Result], object]
+
+
+class NotificationReceiver(Protocol):
+    """The callbacks by which a `HubClient` passes a hub's notifications to one MQTT connection."""
+
+    def on_notification(
+        self, hub: int, notification: pb.Notice, message: DecodedMessage | None
+    ) -> None:
+        """Handle a hub's notification: a delivery, the result of a publish, or an order to disconnect."""
+
+    def wake(self) -> None:
+        """Let the adapter take the deliveries that have arrived."""
+
+    def on_notifications_lost(self, hub_client: HubClient) -> None:
+        """Repeat the requests whose answers may have been lost, as after the hub's failover."""
+
+    def end(self, error: StreamlogError) -> None:
+        """Close the connection with this error."""
+
+
+class HubClients(dict[int, "HubClient"]):
+    """One node's `HubClient` for each MQTT hub, by hub number. A missing one is created on access."""
+
+    def __init__(
+        self,
+        directory: HubDirectory,
+        calls: PartitionLeaderCalls,
+        mirror: CatalogMirror,
+        clock: Clock,
+        tasks: TaskOwner,
+    ) -> None:
+        self.directory = directory
+        self._client_arguments = (directory, calls, mirror, clock, tasks)
+        self.untaken_bytes = 0
+        """The memory of the deliveries that the adapters have yet to take."""
+        self.has_central_sessions = True
+        """Whether the central hub may still keep sessions from before they were spread."""
+
+    def __missing__(self, hub: int) -> HubClient:
+        return self.setdefault(hub, HubClient(hub, *self._client_arguments))
+
+    async def wait_for_cleanup(self, hubs: Iterable[int], what: str) -> None:
+        """Wait until these hubs have removed the data of deleted users and virtual hosts.
+
+        If they do not, raise LEADER_NOT_AVAILABLE with a message that `what`, such as "a user", cannot
+        be created now.
+        """
+        for hub in hubs:
+            call = partial(self[hub].call, "ReviewUsers", pb.ReviewUsersRequest(), pb.Result)
+            try:
+                await retrying(call, CLEANUP_TIMEOUT_S)
+            except StreamlogError as error:
+                why = f"{what} can be created only while all MQTT sessions have leaders"
+                raise leader_unavailable_error(f"{why}: {error.message}") from None
+
+
+class HubClient:
+    """One node's client of one hub. It sends operations in batches, and polls for notifications."""
+
+    def __init__(
+        self,
+        hub: int,
+        directory: HubDirectory,
+        calls: PartitionLeaderCalls,
+        mirror: CatalogMirror,
+        clock: Clock,
+        tasks: TaskOwner,
+    ) -> None:
+        self.hub = hub
+        self._directory = directory
+        self._calls = calls
+        self._caller_identity = mirror.caller
+        self._clock = clock
+        self._tasks = tasks
+        self.connections: dict[int, NotificationReceiver] = {}
+        self.pending_operations: deque[tuple[pb.Operation, ResultCallback | None, float]] = deque()
+        """The unanswered operations, each with its callback and the time of its first attempt."""
+        self.retained_fetch_slots = asyncio.Semaphore(RETAINED_FETCHES_MAX)
+        self._batch_number = 0
+        self._is_sending = False
+        self._is_polling = False
+
+    def add_connection(self, connection: int, client: NotificationReceiver) -> None:
+        """Start passing the hub's notifications for one MQTT connection to `client`.
+
+        To stop, remove the connection from `connections`.
+        """
+        self.connections[connection] = client
+        if not self._is_polling:
+            self._is_polling = True
+            self._tasks.start(self._poll_notifications(), "listen to the hub")
+
+    def submit(
+        self, operation: pb.Operation, done: ResultCallback | None = None, since_ms: float = 0
+    ) -> None:
+        """Queue an operation for the hub, and call `done` with its result once it is committed.
+
+        Operations are applied in the order of their submission. For a repeated operation, `since_ms` is
+        the monotonic time of its first attempt.
+        """
+        self.pending_operations.append((operation, done, since_ms or self._clock.monotonic_ms()))
+        if not self._is_sending:
+            self._is_sending = True
+            self._tasks.start(self._send_batches(), "send operations to the hub")
+
+    def publish(
+        self,
+        to: CatalogBinding,
+        user: str,
+        records: Sequence[bytes],
+        done: Callable[[Refusals], None],
+        connection: int = 0,
+    ) -> None:
+        """Send serialized records to this hub's subscribers, and then call `done` with any refusals.
+
+        If `connection` is given, the records are refused if that MQTT connection has lost its session
+        at this hub.
+        """
+        refusals = dict[int, StreamlogError]()
+        is_retained = to.kind == RETAINED
+
+        def answered(index: int, result: pb.Result) -> None:
+            if result.is_stale:
+                refusals[index] = self.end_stale_connection(connection)
+            elif result is not _EMPTY_RESULT:
+                refusals[index] = from_proto(result.error)
+            if index == len(records) - 1:
+                done(refusals)
+
+        for index, each in enumerate(records):
+            operation = pb.Operation(
+                connection=connection,
+                vhost=to.vhost,
+                user=user,
+                publish=each,
+                is_retained=is_retained,
+            )
+            self.submit(operation, partial(answered, index))
+
+    async def forward_until_answered(self, request: pb.TellRequest) -> pb.TellResponse:
+        """Send this client's hub a batch of messages from a hub on this node, retrying until answered."""
+        while True:
+            with suppress(StreamlogError):
+                return await self.call("TellHub", request, pb.TellResponse)
+            await asyncio.sleep(RETRY_S)
+
+    def end_stale_connection(self, connection: int) -> StreamlogError:
+        """Close a connection that has lost its session, so that its client reconnects and repeats."""
+        error = StreamlogError(Reason.SESSION_TAKEN_OVER, "the connection has lost its session")
+        if client := self.connections.get(connection):
+            client.end(error)
+        return error
+
+    async def _send_batches(self) -> None:
+        while self.pending_operations:
+            batch = []
+            room = BATCH_BYTES
+            for operation, _, since_ms in islice(self.pending_operations, BATCH_RECORDS):
+                batch.append((operation, since_ms))
+                if (room := room - operation.ByteSize()) <= 0:
+                    break
+            self._batch_number += 1
+            response = await self._send_until_answered(batch)
+            results = {each.index: each for each in response.results}
+            for index in range(response.taken):
+                if done := self.pending_operations.popleft()[1]:
+                    done(results.get(index, _EMPTY_RESULT))
+        self._is_sending = False
+
+    async def _send_until_answered(
+        self, batch: list[tuple[pb.Operation, float]]
+    ) -> pb.TellResponse:
+        operations = [operation for operation, _ in batch]
+        while True:
+            for operation, since_ms in batch:
+                if operation.HasField("connect"):
+                    operation.connect.waited_ms = int(self._clock.monotonic_ms() - since_ms)
+            request = pb.TellRequest(
+                member=self._caller_identity.member, batch=self._batch_number, operations=operations
+            )
+            try:
+                return await self.call("TellHub", request, pb.TellResponse)
+            except StreamlogError as error:
+                for operation in operations if error.reason.info.indefinite else ():
+                    operation.is_repeated = True
+            await asyncio.sleep(RETRY_S)
+
+    async def _poll_notifications(self) -> None:
+        generation = 1
+        last_contact_ms = self._clock.monotonic_ms()
+        while True:
+            request = pb.ListenRequest(member=self._caller_identity.member, generation=generation)
+            try:
+                response = await self.call("ListenToHub", request, pb.ListenResponse)
+            except StreamlogError:
+                generation += 1
+                if self._clock.monotonic_ms() > last_contact_ms + 1_000 * MEMBER_TIMEOUT_S:
+                    last_contact_ms = self._clock.monotonic_ms()
+                    for each in list(self.connections.values()):  # Another node may serve them.
+                        each.end(
+                            leader_unavailable_error(
+                                "this node cannot reach a majority of the cluster"
+                            )
+                        )
+                await asyncio.sleep(RETRY_S)
+                continue
+            last_contact_ms = self._clock.monotonic_ms()
+            self._dispatch_notifications(response)
+            await asyncio.sleep(0)  # A hub on this node may answer without waiting.
+
+    def _dispatch_notifications(self, response: pb.ListenResponse) -> None:
+        for each in self.connections.values() if response.begins_again else ():
+            each.on_notifications_lost(self)
+        messages = [None, *[DecodedMessage(each, self._clock) for each in response.messages]]
+        reached: dict[NotificationReceiver, None] = {}
+        for notification in response.notices:
+            if client := self.connections.get(notification.connection):
+                client.on_notification(self.hub, notification, messages[notification.message])
+                reached[client] = None
+        for each in reached:
+            each.wake()
+
+    async def call(
+        self, method: str, request: Any, answer: type[ResponseT], owner: Owner | None = None
+    ) -> ResponseT:
+        """Make one attempt to call the hub. Raises StreamlogError."""
+        to = await self._directory.partition_of(self.hub)
+        return await self._calls.call(to, method, request, answer, owner)

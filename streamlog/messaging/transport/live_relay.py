@@ -1,0 +1,262 @@
+"""Carries messages from the node of their publisher to the live subscriptions of all nodes.
+
+A batch is sent once to each node that has subscribers for some of it, and the next batch waits for
+the answers. That keeps the order, and slows publishers down to the pace of the nodes, but not of the
+subscribers.
+
+A group with members on several nodes divides the batch into consecutive parts, one for each node.
+
+Invariants:
+- A message is sent again only to a group whose chosen node says that nobody took it.
+- A route gets no message while an earlier one may still be sent again to it, so it sees them in order.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from bisect import bisect_right
+from collections import Counter
+from collections.abc import Callable, Iterable, Sequence
+from itertools import accumulate, count
+from typing import Final
+
+from replication.ports import Clock, Random
+from replication.tasks import TaskOwner
+from streamlog.messaging.catalog.mirror import CatalogMirror
+from streamlog.messaging.transport.decoded_message import DecodedMessage
+from streamlog.messaging.transport.link_transport import LinkTransports, Respond
+from streamlog.messaging.transport.live_routes import LiveRecipient, LocalRoute, LocalRoutes
+from streamlog.messaging.transport.writers import BatchWriter, Refusals, WriterResources
+from streamlog.messaging.v1 import links_pb2 as pb
+from streamlog.messaging.v1.rows_pb2 import MessageRow
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.messaging.entries import LiveRoute
+from streamlog.model.messaging.envelope import decode_message
+from streamlog.model.messaging.values import to_text
+from streamlog.partitions.leader_calls import leader_unavailable_error
+from streamlog.v1.record_pb2 import Record
+
+STEPS_PER_YIELD: Final = 2_000
+"""The event loop gets a turn after about this many deliveries, or matching routes."""
+NODE_BYTES_MAX: Final = 256 << 20
+"""When more than this waits for a node's subscribers, those that are furthest behind are closed."""
+GROUP_PARTS_MAX: Final = 16
+"""The most parts into which a queue group's share of a batch is split. Each costs a round trip."""
+CUT_OFF_CHECKS: Final = 3
+"""How many checks in a row must find the node cut off before its subscribers are closed."""
+_FIRST_BATCH_LINK_ID: Final = 1 << 62
+"""The first link id for batches of live messages. Each batch has its own, above those of queues."""
+
+_Copy = tuple[int, list[LiveRoute]]
+"""The index of a record, and the routes of which exactly one should get it. The last is tried first."""
+
+
+def slow_subscriber_error(why: str) -> StreamlogError:
+    """Return the error that ends a subscriber which does not keep up."""
+    return StreamlogError(Reason.QUEUE_FULL, f"the subscriber is too slow: {why}")
+
+
+class LiveRelay:
+    """Sends and receives one node's messages for Redis and NATS subscribers."""
+
+    def __init__(
+        self,
+        mirror: CatalogMirror,
+        transports: LinkTransports,
+        live_nodes: Callable[[], Iterable[int]],
+        clock: Clock,
+        random: Random,
+        tasks: TaskOwner,
+    ) -> None:
+        self._mirror = mirror
+        self._transports = transports
+        self._live_nodes = live_nodes
+        self._clock = clock
+        self._random = random
+        self._tasks = tasks
+        self.routes = LocalRoutes(mirror, random, tasks)
+        self._link_ids = count(_FIRST_BATCH_LINK_ID)
+        self.subscribers: dict[LiveRecipient, None] = {}
+        self.waiting_bytes = self._cut_off_check_count = 0
+        self._unreachable_nodes: set[int] = set()
+        """The nodes that have failed to answer a batch. They are skipped until they are alive again."""
+
+    def close_subscribers_if_cut_off(self) -> None:
+        """Disconnect this node's Redis and NATS subscribers if the node stays cut off from the cluster.
+
+        They can then reconnect to another node. This is called periodically.
+        """
+        self._cut_off_check_count = 0 if self._mirror.is_current else self._cut_off_check_count + 1
+        for each in list(self.subscribers) if self._cut_off_check_count >= CUT_OFF_CHECKS else ():
+            each.end(leader_unavailable_error("this node cannot reach a majority of the cluster"))
+
+    # At the publisher's node.
+
+    async def broadcast(self, vhost: str, records: Sequence[bytes]) -> int:
+        """Send records to their subscribers on all nodes, and return how many may have been lost."""
+        copies = list[_Copy]()
+        steps = 0
+        lost = 0
+        spare = set[int]()
+        start = self._random.random()
+        if self._unreachable_nodes:
+            self._unreachable_nodes.difference_update(self._live_nodes())
+        for index, data in enumerate(records):
+            groups: dict[str, list[LiveRoute]] = {}
+            choices: list[list[LiveRoute]] = []
+            for route in self._mirror.topology.live_routes(
+                vhost, to_text(Record.FromString(data).key)
+            ):
+                steps += 1
+                if route.node in self._unreachable_nodes:
+                    lost += 0 if route.group else 1
+                elif not route.group:
+                    choices.append([route])
+                elif not self._has_only_publisher(route, data):
+                    groups.setdefault(route.group, []).append(route)
+            if groups:
+                point = (start + index * GROUP_PARTS_MAX // len(records) / GROUP_PARTS_MAX) % 1
+                choices += [_rotate_by_weight(each, point) for each in groups.values()]
+                if any(each[-1].number in spare for each in choices):
+                    lost += await self._send_to_routes(records, copies)
+                    copies = []
+                    spare = set()
+                spare.update(route.number for each in choices for route in each[:-1])
+            copies += [(index, each) for each in choices]
+            if steps >= STEPS_PER_YIELD:
+                lost += await self._send_to_routes(records, copies)
+                copies = []
+                spare = set()
+                steps = 0
+                await asyncio.sleep(0)
+        return lost + await self._send_to_routes(records, copies)
+
+    def _has_only_publisher(self, entry: LiveRoute, record: bytes) -> bool:
+        """Return whether all subscribers of a route are the message's publisher, with NATS's no-echo.
+
+        Such a route is left out when a queue group's member is chosen. It would otherwise pass its
+        whole share to one other route, which would get too many messages.
+        """
+        if (route := self.routes.by_number.get(entry.number)) is None:
+            return False
+        ids = (each.recipient.not_from for each in route.subscriptions)
+        return all(
+            each and each == decode_message(record)[0].properties.get("client_id") for each in ids
+        )
+
+    async def _send_to_routes(self, records: Sequence[bytes], copies: list[_Copy]) -> int:
+        lost = 0
+        while copies:
+            by_node: dict[int, list[_Copy]] = {}
+            for copy in copies:
+                by_node.setdefault(copy[1][-1].node, []).append(copy)
+            answers = [
+                self._send_to_node(node, _build_live_batch(records, each))
+                for node, each in by_node.items()
+            ]
+            copies = []
+            for (node, sent), answer in zip(by_node.items(), answers, strict=True):
+                if (response := await answer).HasField("error"):
+                    self._unreachable_nodes.add(node)
+                    lost += len(sent)
+                missed = (sent[position] for position in response.missed)
+                copies += [(index, routes[:-1]) for index, routes in missed if len(routes) > 1]
+            copies.sort()
+        return lost
+
+    def _send_to_node(self, node_id: int, batch: pb.LiveBatch) -> asyncio.Future[pb.CarryResponse]:
+        answer: asyncio.Future[pb.CarryResponse] = asyncio.get_running_loop().create_future()
+        try:
+            wire, link = self._transports.to_node(node_id), next(self._link_ids)
+        except StreamlogError:
+            answer.set_result(pb.CarryResponse(error={}))
+            return answer
+
+        def answered(response: pb.CarryResponse) -> None:
+            del wire.links[link]
+            if not answer.done():
+                answer.set_result(response)
+
+        wire.links[link] = answered
+        wire.send(pb.CarryRequest(link=link, live=batch))
+        return answer
+
+    # At the subscribers' node.
+
+    def handle_batch(self, request: pb.CarryRequest, respond: Respond) -> None:
+        """Deliver a batch of messages to this node's subscribers, and then answer the sending node."""
+        self._tasks.start(self._deliver(request, respond), "deliver live messages")
+
+    async def _deliver(self, request: pb.CarryRequest, respond: Respond) -> None:
+        batch = request.live
+        missed = list[int]()
+        steps = 0
+        messages = [DecodedMessage(MessageRow(record=each), self._clock) for each in batch.records]
+        for position, (index, number) in enumerate(zip(batch.indexes, batch.routes, strict=True)):
+            route = self.routes.by_number.get(number)
+            message = messages[index]
+            if route is None or route.entry.group:
+                if route is None or not _offer_round_robin(route, message):
+                    missed.append(position)
+                continue
+            for each in list(route.subscriptions):
+                each.recipient.offer(each, message)
+                if not (steps := steps + 1) % STEPS_PER_YIELD:
+                    self._close_slowest_if_full()
+                    await asyncio.sleep(0)
+        self._close_slowest_if_full()
+        respond(pb.CarryResponse(link=request.link, missed=missed))
+
+    def _close_slowest_if_full(self) -> None:
+        if self.waiting_bytes <= NODE_BYTES_MAX:
+            return
+        for each in sorted(self.subscribers, key=lambda each: -each.waiting_bytes):
+            if self.waiting_bytes > NODE_BYTES_MAX * 3 // 4:
+                each.end(
+                    slow_subscriber_error("it is furthest behind, and the node needs the memory")
+                )
+
+
+class LiveWriter(BatchWriter[bytes]):
+    """The writer that sends a virtual host's messages to live subscriptions. It refuses nothing."""
+
+    def __init__(
+        self, vhost: str, sending: WriterResources, relay: LiveRelay, counters: Counter[str]
+    ) -> None:
+        super().__init__(sending)
+        self._vhost = vhost
+        self._relay = relay
+        self._counters = counters
+
+    async def _store_batch(self, records: list[bytes]) -> Refusals:
+        if lost := await self._relay.broadcast(self._vhost, records):
+            self._counters["skipped"] += lost
+        return {}
+
+
+def _rotate_by_weight(routes: list[LiveRoute], point: float) -> list[LiveRoute]:
+    """Choose one of a queue group's routes, and return the list rotated so that it comes last.
+
+    `point` is a number between 0 and 1 that makes the choice. Each route has a share of that range in
+    proportion to its number of subscribers.
+    """
+    ends = list(accumulate(each.subscribers for each in routes))
+    after = bisect_right(ends, point * ends[-1]) + 1
+    return routes[after:] + routes[:after]
+
+
+def _build_live_batch(records: Sequence[bytes], copies: list[_Copy]) -> pb.LiveBatch:
+    positions: dict[int, int] = {}
+    indexes = [positions.setdefault(index, len(positions)) for index, _ in copies]
+    numbers = [routes[-1].number for _, routes in copies]
+    return pb.LiveBatch(records=[records[n] for n in positions], indexes=indexes, routes=numbers)
+
+
+def _offer_round_robin(route: LocalRoute, message: DecodedMessage) -> bool:
+    """Offer a message to a group's members in turn, and return whether one has accepted it."""
+    for _ in range(len(members := route.subscriptions)):
+        if member := next(iter(members), None):  # An offer can end several subscriptions.
+            members.move_to_end(member)
+            if member.recipient.offer(member, message):
+                return True
+    return False

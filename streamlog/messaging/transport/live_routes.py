@@ -1,0 +1,164 @@
+"""Keeps the live subscriptions of one node, and makes the catalog agree with them.
+
+Identical subscriptions share one *route*, which is one entry of the catalog with their count.
+
+Invariant: a route counts against the node's limit until the catalog has dropped it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import OrderedDict
+from contextlib import suppress
+from dataclasses import dataclass, field
+from functools import partial
+from math import inf
+from typing import Any, Final, Protocol
+
+from replication.ports import Random
+from replication.tasks import TaskOwner
+from streamlog.messaging.catalog.live_index import LiveRouteIndex
+from streamlog.messaging.catalog.mirror import CatalogMirror
+from streamlog.messaging.transport.decoded_message import DecodedMessage
+from streamlog.messaging.v1.catalog_pb2 import ACTION_DECLARE, ACTION_DELETE
+from streamlog.messaging.waiting import ChangeSignal, retrying
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.messaging.entries import GLOB, WORDS, CatalogEntry, LiveRoute
+from streamlog.model.shares import SharedLimit
+
+SUBSCRIPTIONS_MAX: Final = 200_000
+ROUTES_MAX: Final = 50_000
+GLOB_WEIGHT: Final = 200
+"""A glob counts as this many routes, because every node tests it against every message."""
+COMMANDS_AT_ONCE: Final = 200
+
+
+class LiveRecipient(Protocol):
+    """The interface by which `LiveRelay` delivers to one connection's Redis or NATS subscriptions."""
+
+    user: str
+    not_from: str
+    waiting_bytes: int
+
+    def offer(self, subscription: LiveSubscription, message: DecodedMessage) -> bool: ...
+
+    def end(self, error: StreamlogError) -> None: ...
+
+
+@dataclass(slots=True, eq=False)
+class LocalRoute:
+    """The identical Redis or NATS subscriptions on this node, in round-robin order.
+
+    They share one entry in the catalog.
+    """
+
+    entry: LiveRoute
+    subscriptions: OrderedDict[LiveSubscription, None] = field(default_factory=OrderedDict)
+    is_unannounced: bool = False
+
+
+@dataclass(slots=True, eq=False)
+class LiveSubscription:
+    """One Redis or NATS subscription. The protocol adapter may use `tag` for its own purposes."""
+
+    recipient: LiveRecipient
+    route: LocalRoute
+    tag: Any = None
+    received: int = 0
+    """The number of messages so far, including those that the adapter has not taken."""
+    messages_max: float = inf
+
+
+class LocalRoutes:
+    """Keeps this node's Redis and NATS subscriptions, and lists them in the catalog for other nodes.
+
+    Identical subscriptions share one catalog entry, which is called a route.
+    """
+
+    def __init__(self, mirror: CatalogMirror, random: Random, tasks: TaskOwner) -> None:
+        self._mirror = mirror
+        self._random = random
+        self._tasks = tasks
+        self.by_number: dict[int, LocalRoute] = {}
+        self._by_identity: dict[tuple[object, ...], LocalRoute] = {}
+        self.subscription_limit = SharedLimit(SUBSCRIPTIONS_MAX)
+        self._route_limit = SharedLimit(ROUTES_MAX)
+        self._changed: dict[LocalRoute, None] = {}
+        self.unannounced = LiveRouteIndex()
+        """The routes of all virtual hosts whose first subscription the catalog may not have yet."""
+        self.edit_count = self.announced_edit_count = 0
+        """The number of changes so far, and how many of them every node knows."""
+        self.progress = ChangeSignal()
+        mirror.watchers.append(self._on_catalog_change)
+
+    def add(
+        self, to: LiveRecipient, vhost: str, kind: str, key: str, group: str
+    ) -> LiveSubscription:
+        """Add a subscription. Raises CATALOG_FULL."""
+        caller = self._mirror.caller
+        entry = LiveRoute(vhost, caller.member, kind, key, group, caller.node, owner=to.user)
+        _check_room(self.subscription_limit, to.user, 1, "subscriptions")
+        if (route := self._by_identity.get(entry.identity)) is None:
+            what = "different subscriptions, in which a pattern counts several times"
+            _check_room(self._route_limit, to.user, _route_weight(entry), what)
+            self._route_limit.take(to.user, _route_weight(entry))
+            route = LocalRoute(entry._replace(number=self._random.getrandbits(64)))
+            self._by_identity[entry.identity] = self.by_number[route.entry.number] = route
+        if not (route.subscriptions or route.is_unannounced):
+            route.is_unannounced = True
+            self.unannounced.add(route.entry)
+        route.subscriptions[subscription := LiveSubscription(to, route)] = None
+        self.subscription_limit.take(to.user)
+        self._announce_soon(route)
+        return subscription
+
+    def remove(self, subscription: LiveSubscription) -> None:
+        """Remove a subscription, which must exist, and schedule the update of the catalog."""
+        del subscription.route.subscriptions[subscription]
+        self.subscription_limit.release(subscription.recipient.user)
+        self._announce_soon(subscription.route)
+
+    def _announce_soon(self, route: LocalRoute) -> None:
+        if self.announced_edit_count == self.edit_count:
+            self._tasks.start(self._announce_all(), "announce live subscriptions")
+        self._changed[route] = None
+        self.edit_count += 1
+
+    async def _announce_all(self) -> None:
+        while self._changed:
+            routes = list(self._changed)
+            edits = self.edit_count
+            self._changed = {}
+            for first in range(0, len(routes), COMMANDS_AT_ONCE):
+                await asyncio.gather(*map(self._announce, routes[first : first + COMMANDS_AT_ONCE]))
+            self.announced_edit_count = edits
+            self.progress.notify()
+
+    async def _announce(self, route: LocalRoute) -> None:
+        """Write a route's number of subscribers to the catalog, or delete its entry if it has none."""
+        entry = route.entry._replace(subscribers=len(route.subscriptions))
+        action = ACTION_DECLARE if entry.subscribers else ACTION_DELETE
+        with suppress(StreamlogError):  # The virtual host was deleted, which ends its sessions.
+            await retrying(partial(self._mirror.execute, action, entry), None)
+        if route.is_unannounced and (entry.subscribers or not route.subscriptions):
+            route.is_unannounced = False
+            self.unannounced.remove(route.entry)
+        if not entry.subscribers and route not in self._changed:
+            del self._by_identity[entry.identity], self.by_number[entry.number]
+            self._route_limit.release(entry.owner, _route_weight(entry))
+
+    def _on_catalog_change(self, old: CatalogEntry | None, new: CatalogEntry | None) -> None:
+        """Restore a route's catalog entry that was deleted while this node was unreachable."""
+        route = self.by_number.get(old.number) if isinstance(old, LiveRoute) else None
+        if new is None and route and route.subscriptions:
+            self._announce_soon(route)
+
+
+def _route_weight(entry: LiveRoute) -> int:
+    return {GLOB: GLOB_WEIGHT, WORDS: 1 + entry.key.count(".")}.get(entry.kind, 1)
+
+
+def _check_room(shares: SharedLimit, user: str, amount: int, what: str) -> None:
+    if not shares.may_take(user, amount):
+        why = f"the node has reached its limit of {shares.limit:,} {what}"
+        raise StreamlogError(Reason.CATALOG_FULL, why + shares.describe_user_share(user))

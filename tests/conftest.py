@@ -9,8 +9,10 @@ from __future__ import annotations
 import gc
 import signal
 import socket
+import subprocess
 from collections.abc import Iterator
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from hypothesis import HealthCheck, settings
@@ -18,7 +20,9 @@ from hypothesis.internal.constants_ast import is_local_module_file
 
 from jepsen_like.sim.numbering import new_topics_with
 from jepsen_like.sim.ports.scheduler import silence
+from streamlog.tools import local_cluster
 from tests.support import skips
+from tests.support.processes.forked_commands import ForkedProcess
 from tests.support.tiers import QUICK, assign_tier, has_no_quick_test
 
 settings.register_profile(
@@ -30,6 +34,8 @@ settings.register_profile(
 )
 settings.register_profile("explore", settings.default, deadline=None)
 settings.load_profile("repeatable")
+# At Python's default of 700, the objects of each simulated cluster are searched dozens of times.
+gc.set_threshold(100_000, 10, 100)
 
 
 def _gives_constants(path: str) -> bool:
@@ -84,6 +90,22 @@ def children_receive_signals() -> None:
         if signal.getsignal(number) is signal.SIG_IGN:
             signal.signal(number, lambda *_: None)
     signal.pthread_sigmask(signal.SIG_SETMASK, ())
+
+
+@pytest.fixture(scope="session", autouse=True)
+def local_nodes_start_quickly() -> Iterator[None]:
+    """Fork the nodes of each `LocalCluster`, and spare each the writing of 128 MiB of journal files."""
+    forking = SimpleNamespace(**{**vars(subprocess), "Popen": ForkedProcess})
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(local_cluster, "subprocess", forking)
+        patch.setitem(local_cluster.NODE_DEFAULTS, "STREAMLOG_JOURNAL_FILE_BYTES", str(8 << 20))
+        yield
+
+
+@pytest.fixture
+def new_interpreters(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Start the test's nodes and commands in new interpreters, as an operator does."""
+    monkeypatch.setattr(ForkedProcess, "is_enabled", False)
 
 
 @pytest.fixture(scope="module", autouse=True)

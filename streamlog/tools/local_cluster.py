@@ -35,8 +35,8 @@ STOP_TIMEOUT_S = 20.0
 HEALTH_PAUSE_S = 0.05
 HEALTH_TIMEOUT_MS = 1_000.0
 LOG_LINES_SHOWN = 5
-DISK_RESERVE_VARIABLE, DISK_RESERVE_BYTES = "STREAMLOG_DISK_RESERVE_BYTES", str(64 << 20)
-"""The disk reserve is small, because it is a real file and several nodes share one disk."""
+NODE_DEFAULTS = {"STREAMLOG_DISK_RESERVE_BYTES": str(64 << 20)}
+"""The nodes' default environment. The disk reserve is small, because several nodes share one disk."""
 LISTENERS_VARIABLE = "STREAMLOG_LISTENERS"
 PORTS = range(12_000, 32_000)
 PORT_ATTEMPTS = 200
@@ -115,7 +115,7 @@ class LocalCluster:
         first_ports: Mapping[str, int] | None = None,
         defaults: Mapping[str, str] | None = None,
     ) -> None:
-        self._defaults = {DISK_RESERVE_VARIABLE: DISK_RESERVE_BYTES, **(defaults or {})}
+        self._defaults = {**NODE_DEFAULTS, **(defaults or {})}
         chosen = list(ports) or free_ports((3 if kafka else 2) * nodes)[:nodes]
         self.directory = directory
         self.addresses = {n: f"{HOST}:{chosen[n - 1]}" for n in range(1, nodes + 1)}

@@ -17,7 +17,8 @@ import pytest
 from streamlog.client import Binding, HeaderCondition, Quota, Security
 from streamlog.client.sync import Admin
 from streamlog.tools.local_cluster import LocalCluster
-from tests.support.processes.cli_shell import COMMAND, TIMEOUT_S, Shell
+from tests.support.processes.cli_shell import TIMEOUT_S, Shell
+from tests.support.processes.forked_commands import COMMAND
 from tests.support.processes.node_processes import until
 
 PAGE = Path(__file__).parents[2] / "docs/operators/cluster-file.md"

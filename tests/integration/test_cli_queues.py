@@ -14,7 +14,8 @@ from typer.testing import CliRunner
 from streamlog.cli.main import build
 from streamlog.client.sync import Client
 from streamlog.model.command_failure import CommandFailed
-from tests.support.processes.cli_shell import COMMAND, TIMEOUT_S
+from tests.support.processes.cli_shell import TIMEOUT_S
+from tests.support.processes.forked_commands import COMMAND
 from tests.support.processes.node_processes import until
 
 

@@ -19,7 +19,8 @@ import pytest_asyncio
 
 from streamlog.client import Consumer, Producer
 from streamlog.tools.local_cluster import LocalCluster
-from tests.support.processes.cli_shell import COMMAND, TIMEOUT_S, Shell, dev
+from tests.support.processes.cli_shell import TIMEOUT_S, Shell, dev
+from tests.support.processes.forked_commands import COMMAND
 from tests.support.processes.node_processes import until
 
 

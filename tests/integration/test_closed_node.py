@@ -339,6 +339,7 @@ async def logins(node: Node) -> tuple[list[bytes], list[bytes]]:
     return [*map(str.encode, texts), *stored], said
 
 
+@pytest.mark.usefixtures("new_interpreters")
 async def test_no_secret_is_in_anything_that_is_shown(own_node: Node) -> None:
     node = own_node
     secrets, shown = await logins(node)

@@ -14,7 +14,8 @@ import pytest
 
 from streamlog.client import ClientError
 from streamlog.client.sync import Client
-from tests.support.processes.cli_shell import COMMAND, TIMEOUT_S, Shell
+from tests.support.processes.cli_shell import TIMEOUT_S, Shell
+from tests.support.processes.forked_commands import COMMAND
 
 HOSTILE = "\x1b]0;title\x07\x1b[2J\x9b2J\r\u202e\u200b\u200fZürich"
 RECORD = {"=name": "=1+1", "text": HOSTILE, "cents": -5, "share": "-0.5"}

@@ -362,6 +362,7 @@ def blocks(node: NodeProcess, number: signal.Signals) -> bool:
     return bool(int(mask, 16) >> (number - 1) & 1)
 
 
+@pytest.mark.usefixtures("new_interpreters")
 def test_signals_that_come_before_a_node_listens_are_kept(tmp_path: Path) -> None:
     """A reload does not end a node that still imports its modules, and a stop is heard."""
     with nodes(tmp_path, 1) as (node,):

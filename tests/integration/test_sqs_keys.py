@@ -11,7 +11,8 @@ from botocore.exceptions import ClientError
 from streamlog.client import Acl, Operation, Quota, ResourceType
 from streamlog.client.sync import Admin
 from streamlog.tools.local_cluster import LocalCluster
-from tests.support.processes.cli_shell import COMMAND, TIMEOUT_S
+from tests.support.processes.cli_shell import TIMEOUT_S
+from tests.support.processes.forked_commands import COMMAND
 from tests.support.processes.node_processes import until
 from tests.support.processes.sqs_gateway import gateway
 

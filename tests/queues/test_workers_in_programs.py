@@ -16,7 +16,7 @@ import pytest
 from streamlog.client import TimeLimitExceeded
 from streamlog.client.sync import Client
 from tests.integration.conftest import bootstrap, topic
-from tests.support.processes.cli_shell import COMMAND
+from tests.support.processes.forked_commands import COMMAND
 from tests.support.processes.node_processes import until
 
 PATIENCE_S = 60

@@ -6,16 +6,14 @@ import os
 import re
 import signal
 import subprocess
-import sys
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from tests.support.processes.forked_commands import run_forked
+from tests.support.processes.forked_commands import COMMAND, ForkedProcess, run_forked
 from tests.support.processes.node_processes import WAIT_SECONDS, free_addresses, until
 
-COMMAND = [sys.executable, "-m", "streamlog.cli.main"]
 TIMEOUT_S = 180
 """The limit for one command. It only guards against a hang, however slow the machine is."""
 NODES = 3
@@ -88,8 +86,8 @@ class Shell:
         until(made, f"topic {topic} is made")
 
     def start(self, *arguments: str) -> subprocess.Popen[bytes]:
-        """Start a command in a new interpreter, with pipes to and from it."""
-        return subprocess.Popen(
+        """Start a command, with pipes to and from it."""
+        return ForkedProcess(
             [*COMMAND, *arguments],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
@@ -138,7 +136,7 @@ def until_connected(process: subprocess.Popen[bytes], addresses: Sequence[str]) 
 def dev(data: Path, *, nodes: int = NODES) -> Iterator[Shell]:
     """`streamlog dev` with a topic `numbers` of 3 partitions that holds 1 to 100."""
     port = int(free_addresses(2 * nodes)[0].rpartition(":")[2])
-    process = subprocess.Popen(
+    process = ForkedProcess(
         [*COMMAND, "dev", f"--data-dir={data}", f"--port={port}", f"--nodes={nodes}"],
         stdout=subprocess.PIPE,
         stderr=subprocess.DEVNULL,

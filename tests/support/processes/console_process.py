@@ -13,6 +13,7 @@ from contextlib import contextmanager
 
 import httpx
 
+from tests.support.processes.forked_commands import ForkedProcess
 from tests.support.processes.node_processes import WAIT_SECONDS, until
 
 COMMAND = [sys.executable, "-m", "streamlog.cli.main", "console"]
@@ -21,7 +22,7 @@ COMMAND = [sys.executable, "-m", "streamlog.cli.main", "console"]
 @contextmanager
 def console(bootstrap: str, *options: str, **environment: str) -> Iterator[str]:
     """Its address. It must end at Ctrl-C with code 0, and without having met a defect."""
-    process = subprocess.Popen(
+    process = ForkedProcess(
         [*COMMAND, "--bind=127.0.0.1:0", f"--bootstrap={bootstrap}", *options],
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,

@@ -5,7 +5,8 @@ import subprocess
 import tempfile
 from contextlib import contextmanager
 
-from tests.support.processes.cli_shell import COMMAND, TIMEOUT_S
+from tests.support.processes.cli_shell import TIMEOUT_S
+from tests.support.processes.forked_commands import COMMAND, ForkedProcess
 
 
 @contextmanager
@@ -16,7 +17,7 @@ def gateway_process(arguments, pattern):
     """
     command = [*COMMAND, *map(str, arguments)]
     with tempfile.TemporaryFile("w+") as log:
-        with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=log, text=True) as process:
+        with ForkedProcess(command, stdout=subprocess.PIPE, stderr=log, text=True) as process:
             try:
                 assert process.stdout
                 address = re.search(pattern, process.stdout.readline())

@@ -20,6 +20,7 @@ from streamlog.cli import entry
 from streamlog.tools.local_cluster import free_ports
 from streamlog.v1 import admin_service_pb2 as admin
 from streamlog.v1 import log_service_pb2 as log
+from tests.support.processes.forked_commands import ForkedProcess
 
 WAIT_SECONDS = 120.0
 """For what takes a few on a machine that is not busy."""
@@ -80,7 +81,7 @@ class NodeProcess:
     def start(self) -> None:
         """Start the process; `until_healthy` waits for it."""
         with self.log.open("ab") as log_file:
-            self.process = subprocess.Popen(self.command(), stdout=log_file, stderr=log_file)
+            self.process = ForkedProcess(self.command(), stdout=log_file, stderr=log_file)
 
     def run_to_its_end(self) -> subprocess.CompletedProcess[str]:
         """For a start that must fail."""

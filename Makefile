@@ -114,8 +114,6 @@ SIMULATED := $(patsubst %,tests/integration/test_%.py,simulation planted_bugs cr
 # --ignore has no effect on a folder that is in `testpaths`.
 NOT_SIMULATED := $(addprefix --deselect=,$(SIMULATED))
 
-# The smoke tests wait for real processes, so three workers fit on two cores.
-test: JOBS = 3
 test: install  ## Run the quick tests, in under five minutes. Needs only Python and make.
 	$(PYTEST) -m "not long and not exhaustive"
 

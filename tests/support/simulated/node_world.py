@@ -22,6 +22,7 @@ from streamlog.node.parts import NodeParts
 
 T = TypeVar("T")
 PATIENCE_S = 120.0
+DEFAULTS = NodeConfig()
 
 
 class NodeWorld:
@@ -38,6 +39,9 @@ class NodeWorld:
             faults=(),
             drift=0.0,
             sync_ms=0.5,
+            # The defaults. Heartbeats and scrubbing are most of what a second of virtual time costs.
+            heartbeat_interval_ms=DEFAULTS.heartbeat_interval_ms,
+            scrub_ms=DEFAULTS.scrub_interval_ms,
         )
         self.scheduler = Scheduler(1)
         trace = Trace(self.scheduler)

@@ -44,7 +44,7 @@ class World(NodeWorld):
     """Three nodes, and somebody who writes and reads."""
 
     def __init__(self) -> None:
-        super().__init__()
+        super().__init__(scrub_interval_ms=500)
         self.environment = client_environment(self.network, SimClock(self.loop), random.Random(1))
 
     def until_ready(self) -> None:
